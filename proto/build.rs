@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "afdg/v1/grid.proto",
         "afdg/v1/topics.proto",
         "afdg/admin/v1/admin.proto",
+        "afdg/admin/v1/apps.proto",
         "afdg/admin/v1/backups.proto",
         "afdg/admin/v1/data.proto",
         "afdg/admin/v1/groups.proto",
@@ -42,6 +43,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".afdg")
         .btree_map(".afdg.internal.v1.Origin")
         .btree_map(".afdg.admin.v1.Snapshot")
+        .btree_map(".afdg.admin.v1.AdvanceDeploymentResponse")
+        .btree_map(".afdg.internal.v1.CountWaitingResponse")
+        .btree_map(".afdg.internal.v1.GetReleasesResponse")
         .btree_map(".afdg.admin.v1.Topic.properties")
         .btree_map(".afdg.internal.v1.PropertyChanges")
         // Many messages have no origin.

@@ -20,12 +20,12 @@ use crate::{
     time::TimeKeeper,
 };
 use afdg_catalog_machine::{
-    CatalogState, Command, EndMove, FIRST_FORMAT_VERSION, ForgetNode, FormCluster, Node, NodeState,
-    NoteProgress, Outcome, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, RegionPhase,
-    RegionReady, Reply, SetNodeState,
+    CATALOG_ACTOR, CatalogState, ChangeApp, Command, EndMove, FIRST_FORMAT_VERSION, ForgetNode, FormCluster,
+    Node, NodeState, NoteProgress, Outcome, PlacePerNode, PlaceRegions, PreferLeaders, PutServer,
+    RaiseFormat, RegionPhase, RegionReady, Reply, SetNodeState,
 };
 use afdg_runtime::World;
-use afdg_types::{ClusterId, Feature};
+use afdg_types::{ClusterId, Feature, apps::AppChange};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -127,6 +127,7 @@ impl Reconciler {
             let next = next_command(&state, &view, now, self.patience, self.bootstrap, cluster, at_ms);
             let next = next.or_else(|| next_address(&state, &view, &self.own, at_ms));
             let next = next.or_else(|| next_format(&state, &view, self.format_version, at_ms));
+            let next = next.or_else(|| next_expiry(&state, at_ms));
             let next = next.or_else(|| next_progress(&state, &view, self.time.now_ms()));
             let Some(command) = next else { return };
             self.note_failure(&command, &state, &view, now);
@@ -168,7 +169,7 @@ impl Reconciler {
             }
         };
         match timeout(WRITE_LIMIT, self.log.write(bytes)).await {
-            Ok(Ok(Outcome::Done(Reply::ProgressNoted))) => true,
+            Ok(Ok(Outcome::Done(Reply::ProgressNoted | Reply::AppsChanged(_)))) => true,
             Ok(Ok(Outcome::Done(reply))) => {
                 tracing::info!(?reply, "the catalog has changed its state");
                 true
@@ -187,6 +188,20 @@ impl Reconciler {
             }
         }
     }
+}
+
+/// Returns the command that ends a deployment whose client has gone.
+fn next_expiry(state: &CatalogState, at_ms: u64) -> Option<Command> {
+    let mut open = state.apps.by_name.values().filter_map(|app| app.deployment.as_ref());
+    let expired = open.find(|deployment| deployment.expires_ms <= at_ms)?;
+    Some(Command::ChangeApp(ChangeApp {
+        actor: CATALOG_ACTOR.to_owned(),
+        reason: "the deployment has expired".to_owned(),
+        app: expired.release.app.clone(),
+        change: AppChange::Cancel { deployment: expired.id },
+        types: Vec::new(),
+        at_ms,
+    }))
 }
 
 /// Returns the next command that the state requires.

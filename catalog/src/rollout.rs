@@ -102,7 +102,7 @@ impl<'a> Known<'a> {
         Some(!own.revision.is_empty() && !others.is_empty() && own.broken_handlers.iter().any(is_new))
     }
 
-    /// Describes the broken handlers of all nodes. Commands recognize the descriptions by their beginning.
+    /// Describes the broken handlers and failed releases of all nodes. Commands recognize the descriptions by their beginning.
     pub(crate) fn handler_problems(self) -> Vec<String> {
         let mut problems = Vec::new();
         for (node, seen) in self.view.nodes.keys().filter_map(|node| Some((*node, self.recent(*node)?))) {
@@ -116,6 +116,9 @@ impl<'a> Known<'a> {
                     if *failures == 1 { "once".to_owned() } else { format!("{failures} times in a row") };
                 format!("the handler of {agent_type}/{method} has failed {times} on {name}{effect}: {error}")
             }));
+            problems.extend(
+                seen.process.release_problems.iter().map(|problem| format!("{name} can't run {problem}")),
+            );
         }
         problems
     }

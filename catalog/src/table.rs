@@ -13,7 +13,7 @@ use afdg_proto::{
     topics::topics_to_wire,
     versions::versions_to_wire,
 };
-use afdg_types::{Epoch, GridError, Reason, definitions::Definitions, topics::Topics};
+use afdg_types::{Epoch, GridError, Reason, apps::Apps, definitions::Definitions, topics::Topics};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -21,17 +21,18 @@ use tokio::sync::watch;
 /// One version of the routing table. Slow watchers skip intermediate versions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
-    /// The routing table without agent types, topics and definitions.
+    /// The routing table without agent types, topics, definitions and apps.
     pub(crate) table: RoutingTable,
     pub(crate) types: Arc<Vec<TypeDescriptor>>,
     pub(crate) programs: Arc<Vec<NodeProgram>>,
     pub(crate) types_epoch: Epoch,
     topics: Arc<Topics>,
     definitions: Arc<Definitions>,
+    apps: Arc<Apps>,
 }
 
 impl Published {
-    /// Returns the table for a watcher. Leaves out agent types, topics and definitions unless they have changed since `sent`.
+    /// Returns the table for a watcher. Leaves out the large parts unless they have changed since `sent`.
     pub(crate) fn for_watcher(&self, sent: Option<&Published>) -> RoutingTable {
         let mut table = self.table.clone();
         if sent.is_none_or(|sent| sent.types_epoch != self.types_epoch) {
@@ -45,6 +46,9 @@ impl Published {
         if sent.is_none_or(|sent| sent.definitions.revision != self.definitions.revision) {
             // Encoding strings and numbers into memory can't fail.
             table.definitions = definitions_to_wire(&self.definitions).ok();
+        }
+        if sent.is_none_or(|sent| sent.apps.revision != self.apps.revision) {
+            table.apps = self.apps.encode().ok();
         }
         table
     }
@@ -66,6 +70,7 @@ impl Published {
             types_epoch: state.types_epoch,
             topics: Arc::clone(&state.topics),
             definitions: Arc::clone(&state.definitions),
+            apps: Arc::clone(&state.apps),
         }
     }
 }
@@ -146,6 +151,7 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
         types_included: false,
         topics: None,
         definitions: None,
+        apps: None,
         ready: state.is_ready(),
         settings: state.settings.iter().map(|(setting, value)| (setting.name().to_owned(), *value)).collect(),
         format_version: state.format_version(),
@@ -177,7 +183,7 @@ fn programs(state: &CatalogState) -> Vec<NodeProgram> {
     programs
 }
 
-fn describe(agent_type: &AgentType, state: &CatalogState) -> TypeDescriptor {
+pub(crate) fn describe(agent_type: &AgentType, state: &CatalogState) -> TypeDescriptor {
     let methods = agent_type.methods.iter().map(|method| TypeMethod {
         name: method.name.clone(),
         read_only: method.read_only,

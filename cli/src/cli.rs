@@ -1,8 +1,8 @@
 //! The command line: its commands, and the exit code of the process.
 
 use crate::{
-    admin, arguments::Format, bench, call, completion, context, demo, dev, doctor, failure, failure::Usage,
-    help, migrate, new, output::Output, server, sql, tls, token, topic,
+    admin, app, arguments::Format, bench, call, completion, context, demo, dev, doctor, failure,
+    failure::Usage, help, migrate, new, output::Output, server, sql, tls, token, topic,
 };
 use afdg_runtime::process;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -30,6 +30,10 @@ enum Command {
     Proto(crate::proto::ProtoArgs),
     /// Declare the agents of .proto files for Python or TypeScript
     Generate(crate::generate::GenerateArgs),
+    /// Deploy Python or TypeScript agents, without restarting nodes
+    Deploy(app::deploy::DeployArgs),
+    /// Show the releases and logs of deployed code, or roll it back
+    App(app::AppArgs),
     /// Call one or many agents and print the responses
     Call(call::CallArgs),
     /// Send a message without waiting for its result
@@ -180,6 +184,8 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::New(args) => new::run(args, output),
         Command::Proto(args) => crate::proto::run(args, output).await,
         Command::Generate(args) => crate::generate::run(args, output),
+        Command::Deploy(args) => Box::pin(app::deploy::run(args, output)).await,
+        Command::App(args) => app::run(args, output).await,
         Command::Server(args) => server::run(args, output).await,
         Command::Config(args) => server::config(args, output),
         Command::Call(args) => call::run(args, output).await,
@@ -266,6 +272,10 @@ mod tests {
             if (name, value) == ("to", Some("LOCATION")) {
                 continue;
             }
+            // The key that signs a release.
+            if (name, value) == ("key", Some("FILE")) {
+                continue;
+            }
             // The target of a continuous query.
             if (name, value) == ("into", Some("TOPIC")) {
                 continue;
@@ -330,6 +340,11 @@ mod tests {
             "afdg index create a.B order.status",
             "afdg index drop a.B order.status --reason x",
             "afdg agent events a.B/c --from 1h --limit 0",
+            "afdg deploy --key shop.key",
+            "afdg deploy shop --key shop.key --reason x --adopt --force --dependencies built --dry-run -o json",
+            "afdg app rollback shop",
+            "afdg app retire shop 7 --reason x",
+            "afdg app logs shop -f",
             "afdg dev --example retail",
             "afdg server region-node --config c.toml --example retail",
             "afdg dev a.py b.ts --proto api --workers 2 --http-origin http://a --with-examples",
@@ -419,6 +434,11 @@ mod tests {
             "afdg subscription seek a.B --reason x",
             "afdg subscription rebuild a.B --yes",
             "afdg subscription delete a.B --reason x",
+            "afdg deploy",
+            "afdg app rollback shop 0",
+            "afdg app retire shop 7",
+            "afdg app remove shop",
+            "afdg app key ../shop --out shop.key",
             "afdg index create a.B",
             "afdg index drop a.B order.status",
             "afdg attach bank.v1.Account/alice Deposit",

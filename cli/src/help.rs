@@ -4,13 +4,14 @@ use clap::Command;
 use std::fmt::Write;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("authors of agents", &["demo", "new", "dev", "proto", "generate"]),
+    ("authors of agents", &["demo", "new", "dev", "proto", "generate", "deploy"]),
     ("callers", &["call", "send", "attach", "complete", "topic", "sql"]),
     (
         "those who run an application",
         &[
             "top",
             "errors",
+            "app",
             "type",
             "agent",
             "message",

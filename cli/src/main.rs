@@ -1,6 +1,7 @@
 //! The command `afdg`: grid servers, a development grid, calls, admin, demo and bench.
 
 mod admin;
+mod app;
 mod arguments;
 mod bench;
 mod call;

@@ -5,7 +5,7 @@ use crate::{
     output::Output,
 };
 use afdg_runtime::process;
-use afdg_worker::WorkerOptions;
+use afdg_worker::{WorkerError, WorkerOptions};
 use afdg_worker_api::{Api, ApiError, Hello, ProtoFile, Protos, Strictness, generate};
 use clap::Args;
 use futures::future::try_join_all;
@@ -36,10 +36,10 @@ pub struct ProtoArgs {
 pub async fn run(args: ProtoArgs, output: &mut Output) -> anyhow::Result<u8> {
     let folder = args.proto.unwrap_or_else(|| WorkerOptions::new(args.files.clone()).proto);
     let hellos = try_join_all(args.files.iter().map(|file| describe(file))).await?;
-    let mut files = changed_files(hellos, &folder).map_err(|error| Usage(error.to_string()))?;
-    if args.check && generate::only_declare_marks(&files, &folder)? {
-        files.clear();
-    }
+    let mut files = match args.check {
+        true => outdated(hellos, &folder)?,
+        false => changed_files(hellos, &folder).map_err(|error| Usage(error.to_string()))?,
+    };
     if !args.check {
         generate::write(&folder, &files)?;
         // An upgrade of `afdg` outdates this copy without changing the API, so `--check` ignores it.
@@ -69,11 +69,22 @@ async fn describe(file: &Path) -> anyhow::Result<Hello> {
             file.display()
         ));
     }
-    let hello = afdg_worker::describe(file).await.map_err(|error| Usage(error.to_string()))?;
+    with_agents(file, afdg_worker::describe(file).await)
+}
+
+/// Returns the description of a file, if it has loaded and has agents.
+pub fn with_agents(file: &Path, described: Result<Hello, WorkerError>) -> anyhow::Result<Hello> {
+    let hello = described.map_err(|error| Usage(error.to_string()))?;
     if !hello.types.iter().any(|shape| shape.hosted) {
         return usage(format!("{} has no agents; name the file that you pass to `afdg dev`", file.display()));
     }
     Ok(hello)
+}
+
+/// Returns the files whose API does not fit the code.
+pub fn outdated(hellos: Vec<Hello>, folder: &Path) -> anyhow::Result<Vec<ProtoFile>> {
+    let files = changed_files(hellos, folder).map_err(|error| Usage(error.to_string()))?;
+    Ok(if generate::only_declare_marks(&files, folder)? { Vec::new() } else { files })
 }
 
 /// Returns the files to write, if a server would accept the code with them.

@@ -78,6 +78,11 @@ export function change(method, request) {
   return post(`api/afdg.admin.v1.${method}`, { ...request, actor: "console" }, CHANGE_MS_MAX);
 }
 
+/** Takes the next step of a rollback. */
+export function advance(request) {
+  return post("api/afdg.admin.v1.Apps/AdvanceDeployment", request, CHANGE_MS_MAX);
+}
+
 /** Submits a message to an agent. `verb` is `Call`, `Send` or `Complete`. */
 export function submit(verb, request) {
   return post(`api/afdg.v1.Grid/${verb}`, request, CHANGE_MS_MAX);

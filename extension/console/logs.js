@@ -9,7 +9,7 @@ const TONES = { error: "bad", warn: "warn" };
 const LINES_MAX = 200;
 const PREVIEW_LINES_MAX = 10;
 
-/** Returns a panel with a few lines of a `type` or an `agent`, and a link to the others. */
+/** Returns a panel with a few lines of a `type`, an `agent` or an `app`, and a link to the others. */
 export function logPreview(filter, everyMs) {
   const load = () => logLines(filter, PREVIEW_LINES_MAX, link("Show more", "logs", filter));
   return panel("Log lines", load, everyMs);
@@ -20,8 +20,9 @@ export async function logLines(filter, limit = LINES_MAX, more = false) {
   const { lines, silent_nodes } = await read("Messages/ListLogLines", { ...filter, limit });
   const none = "No lines. Region nodes keep the latest lines of handlers in memory.";
   const source = (line) => [
-    filter.agent ? line.method : [agentLink(line.agent), ` ${line.method}`],
+    filter.agent || !line.agent ? line.method : [agentLink(line.agent), ` ${line.method}`],
     messageId(line.message_id, line.agent),
+    line.app && detail(`release ${line.release} of ${line.app}`),
   ];
   return [
     silent_nodes.length > 0 && notice("warn", `Incomplete: no answer from ${silent_nodes.join(", ")}.`),

@@ -6,6 +6,7 @@ import { fill, h, visible } from "./dom.js";
 import { refresh } from "./live.js";
 import { activityPage } from "./pages/activity.js";
 import { agentPage } from "./pages/agent.js";
+import { appPage, appsPage } from "./pages/apps.js";
 import { auditPage } from "./pages/audit.js";
 import { deadLettersPage } from "./pages/dead-letters.js";
 import { groupPage } from "./pages/groups.js";
@@ -28,6 +29,8 @@ const PAGES = [
   { name: "agent", parent: "types", render: agentPage },
   { name: "messages", title: "Messages", render: messagesPage },
   { name: "message", parent: "messages", render: messagePage },
+  { name: "apps", title: "Apps", render: appsPage },
+  { name: "app", parent: "apps", render: appPage },
   { name: "topics", title: "Topics", render: topicsPage },
   { name: "topic", parent: "topics", render: topicPage },
   { name: "group", parent: "topics", render: groupPage },

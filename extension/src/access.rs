@@ -301,7 +301,7 @@ impl Access {
         };
         match needed {
             _ if self.rules().is_empty() => Ok(()),
-            Permission::Filtered => Ok(()),
+            Permission::Filtered | Permission::Deploy => Ok(()),
             Permission::Observe => self.check_observe(who),
             Permission::Administer => self.check_administer(who),
         }
@@ -309,6 +309,23 @@ impl Access {
 
     pub(crate) fn check_administer(&self, who: &Who) -> Result<(), GridError> {
         if self.rules().may_administer(who) { Ok(()) } else { Err(self.deny(who, "administer the cluster")) }
+    }
+
+    pub(crate) fn check_deploy(&self, who: &Who, app: &str) -> Result<(), GridError> {
+        if self.rules().may_deploy(who, app) { Ok(()) } else { Err(self.deny(who, "deploy this app")) }
+    }
+
+    /// Returns `true` if the caller may see the app's releases and logs.
+    pub(crate) fn may_know_app(&self, who: &Who, app: &str) -> bool {
+        self.may_observe(who) || self.rules().may_deploy(who, app)
+    }
+
+    pub(crate) fn check_know_app(&self, who: &Who, app: &str) -> Result<(), GridError> {
+        if self.may_know_app(who, app) {
+            Ok(())
+        } else {
+            Err(self.deny(who, "observe the cluster or deploy this app"))
+        }
     }
 
     pub(crate) fn check_topic(&self, who: &Who, topic: &str, usage: TopicUse) -> Result<(), GridError> {

@@ -11,13 +11,13 @@ use afdg_proto::{
             agents_client::AgentsClient,
         },
         internal::{
-            AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
-            ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest, DeclareResponse, Forwarded,
-            HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest,
-            ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest,
-            RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest,
-            ReportRoutesResponse, RouteNode, RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod,
-            WatchRequest,
+            AnnounceRequest, AnnounceResponse, AppsResponse, ChangeAppRequest, ChangeDefinitionsRequest,
+            ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
+            DeclareResponse, Forwarded, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest,
+            NoteCrashResponse, ReadAppsRequest, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
+            ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
+            RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RestoreAppsRequest, RouteNode,
+            RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod, WatchRequest,
             catalog_server::{Catalog, CatalogServer},
             outcome,
         },
@@ -134,6 +134,18 @@ impl Catalog for FakeCatalog {
         &self,
         _: Request<ChangeDefinitionsRequest>,
     ) -> Result<Response<ChangeDefinitionsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn change_app(&self, _: Request<ChangeAppRequest>) -> Result<Response<AppsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn restore_apps(&self, _: Request<RestoreAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn read_apps(&self, _: Request<ReadAppsRequest>) -> Result<Response<AppsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

@@ -22,6 +22,8 @@
 
 #![warn(missing_docs)]
 
+#[doc(hidden)] // For `afdg-cli`.
+pub mod apps;
 mod command_line;
 pub mod dev;
 mod run;

@@ -36,13 +36,20 @@ fn serve_shared(agents: Arc<dyn AgentHost>) -> LocalBoxFuture<'static, ExitCode>
     Box::pin(async move {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let ended = match Mode::select(std::env::args_os().collect(), is_set) {
-            Ok(Mode::RegionNode) => Box::pin(region_node::try_run(agents)).await,
+            Ok(Mode::RegionNode) => Box::pin(without_workers(agents)).await,
             Ok(Mode::WithWorkers(line)) => Box::pin(with_workers(line, agents)).await,
             Ok(Mode::Dev(args)) => dev::run(*args, agents, None).await,
             Err(error) => error.exit(),
         };
         ended.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
     })
+}
+
+async fn without_workers(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
+    match region_node::begin_as_asked()? {
+        Some((config, process)) => workers::serve(config, &process, None, agents).await,
+        None => region_node::check_types(agents).await,
+    }
 }
 
 async fn with_workers(line: NodeLine, agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {

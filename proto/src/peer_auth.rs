@@ -109,7 +109,8 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
         }
         (
             "afdg.internal.v1.Catalog",
-            "RecordAction" | "ChangeTopics" | "ReadTopics" | "ChangeDefinitions",
+            "RecordAction" | "ChangeTopics" | "ReadTopics" | "ChangeDefinitions" | "ChangeApp"
+            | "RestoreApps" | "ReadApps",
         ) => &[Role::Extension],
         ("afdg.internal.v1.Catalog", "ReportRoutes") => &[Role::RegionNode, Role::Extension],
         ("afdg.internal.v1.Catalog", "Announce") => &[Role::Catalog],
@@ -137,7 +138,12 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
             "afdg.internal.v1.RegionNode",
             "ListMessages" | "DescribeMessage" | "RetryMessage" | "ListLogLines" | "GetSeries",
         ) => &[Role::Extension],
-        ("afdg.internal.v1.RegionNode", "AcceptRecords" | "FindHiddenValues") => &[Role::RegionNode],
+        ("afdg.internal.v1.RegionNode", "AdmitRelease" | "GetReleases" | "CheckRelease" | "CountWaiting") => {
+            &[Role::Extension]
+        }
+        ("afdg.internal.v1.RegionNode", "AcceptRecords" | "FindHiddenValues" | "GetApps") => {
+            &[Role::RegionNode]
+        }
         ("afdg.internal.v1.RegionNode", _) => &[Role::RegionNode, Role::Extension],
         _ => &[],
     }

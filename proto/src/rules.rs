@@ -17,6 +17,7 @@ pub fn rules_to_wire(rules: &AccessRules) -> Vec<Rule> {
             Permission::Publish(_) => Rule { allows: rule::Permission::Publish.into(), ..rule },
             Permission::Read(_) => Rule { allows: rule::Permission::Read.into(), ..rule },
             Permission::Join(_) => Rule { allows: rule::Permission::Join.into(), ..rule },
+            Permission::Deploy(_) => Rule { allows: rule::Permission::Deploy.into(), ..rule },
             Permission::Call { agents, methods, per_second_max }
             | Permission::CallOwn { agents, methods, per_second_max } => Rule {
                 allows: rule::Permission::Call.into(),
@@ -47,6 +48,7 @@ pub fn rule_from_wire(wire: Rule) -> Result<AccessRule, GridError> {
         rule::Permission::Publish => Permission::Publish(wire.names),
         rule::Permission::Read => Permission::Read(wire.names),
         rule::Permission::Join => Permission::Join(wire.names),
+        rule::Permission::Deploy => Permission::Deploy(wire.names),
         rule::Permission::Unspecified => {
             let text = "the rule's permission is missing, or this server does not know it";
             return Err(GridError::malformed("allows", text));
@@ -82,7 +84,8 @@ mod tests {
                 .into_iter()
                 .chain(
                     (10..).zip(
-                        [Permission::Publish, Permission::Read, Permission::Join].map(|of| of("t*".into())),
+                        [Permission::Publish, Permission::Read, Permission::Join, Permission::Deploy]
+                            .map(|of| of("t*".into())),
                     ),
                 )
                 .map(|(number, allows)| (number, AccessRule { who: "cert:x".to_owned(), allows }))

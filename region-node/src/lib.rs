@@ -3,6 +3,8 @@
 //! The path of a message: [`server::service`] decodes it. [`region`] admits it, runs its turn in the [`executor`],
 //! proposes the effects, and dispatches the reply once they are committed.
 
+#[doc(hidden)] // For `afdg-program` and the simulator.
+pub mod apps;
 mod config;
 mod executor;
 mod expiry;

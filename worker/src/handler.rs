@@ -36,6 +36,8 @@ const TRACE_BYTES_MAX: usize = 1_000;
 pub(crate) struct RemoteType {
     /// The position in the hello's types.
     pub index: usize,
+    /// As the worker knows it. The grid knows the type of a release by that release's number.
+    version: u32,
     agent_type: AgentType,
     releases: bool,
     overlaps: bool,
@@ -43,12 +45,24 @@ pub(crate) struct RemoteType {
 
 impl RemoteType {
     pub fn new(api: &Api, hosted: &HostedType) -> Self {
+        Self::with_version(api, hosted, hosted.description.version)
+    }
+
+    pub fn with_version(api: &Api, hosted: &HostedType, version: u32) -> Self {
+        let mut description = hosted.description.clone();
+        description.version = version;
         let &HostedType { index, releases, .. } = hosted;
-        let plain = AgentType::new(hosted.description.clone(), Absent).with_release_while_waiting(releases);
+        let plain = AgentType::new(description, Absent).with_release_while_waiting(releases);
         // The workers check the values, so their type does not matter here.
         let labels = api.hello().types[index].promises.iter();
         let agent_type = labels.fold(plain, |agent_type, label| agent_type.with_promise::<()>(label));
-        Self { index, agent_type, releases, overlaps: api.hello().overlaps }
+        Self {
+            index,
+            version: hosted.description.version,
+            agent_type,
+            releases,
+            overlaps: api.hello().overlaps,
+        }
     }
 
     pub fn description(&self) -> &TypeDescription {
@@ -78,7 +92,7 @@ impl RemoteType {
         turn: Turn,
         view: &Arc<dyn TurnView>,
     ) -> Result<Result<TurnOutput, TurnFailure>, Interruption> {
-        let TypeDescription { version, reentrancy, .. } = *self.description();
+        let (version, reentrancy) = (self.version, self.description().reentrancy);
         let handler = Arc::new(Handler {
             is_alone: run.worker.is_spare,
             overlaps: self.overlaps,

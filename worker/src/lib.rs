@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `workers`, `program` | the [`AgentHost`](afdg_agent::host::AgentHost), and one loaded version of the author's files |
 //! | `pool`, `supervisor`, `process` | keep enough workers running, watch one, start and end one |
+//! | `release`, `budget` | the environment and the memory of the workers of deployed code |
 //! | `losses` | where a turn runs again after it has lost its worker |
 //! | `worker`, `link` | a worker's capacity, and the frames on its socket |
 //! | `handler`, `round`, `actions` | one run of a handler, its operations and its actions |
@@ -14,6 +15,7 @@
 
 mod actions;
 mod attached;
+mod budget;
 mod checks;
 mod dotenv;
 mod errors;
@@ -28,6 +30,7 @@ mod placement;
 mod pool;
 mod process;
 mod program;
+mod release;
 mod round;
 mod seats;
 mod stats;
@@ -43,3 +46,9 @@ pub use options::WorkerOptions;
 pub use process::describe;
 pub use stats::WorkerStats;
 pub use workers::{Reloaded, Workers};
+#[doc(hidden)] // For `afdg-program` and `afdg-cli`.
+pub use {
+    budget::MemoryBudget,
+    process::{interpreters, rehearse},
+    release::ReleaseSetup,
+};

@@ -2,6 +2,7 @@
 
 use crate::{errors::lossy_text, items::storable, log, losses::Cause};
 use afdg_agent::{AgentError, Attempt};
+use afdg_runtime::handler_log::ReleaseLog;
 use afdg_worker_api::{
     Hello,
     hello::PROTOCOL,
@@ -224,7 +225,7 @@ impl Link {
     ) -> String {
         loop {
             let delivered = match frames.next().await {
-                Ok(message) => self.deliver(&message, &mut other),
+                Ok(message) => self.deliver(&message, frames.release.as_ref(), &mut other),
                 Err(why) => return why,
             };
             if let Err(error) = delivered {
@@ -233,7 +234,12 @@ impl Link {
         }
     }
 
-    fn deliver(&self, message: &Bytes, other: &mut impl FnMut(&str, Bytes)) -> Result<(), WireError> {
+    fn deliver(
+        &self,
+        message: &Bytes,
+        release: Option<&ReleaseLog>,
+        other: &mut impl FnMut(&str, Bytes),
+    ) -> Result<(), WireError> {
         let mut input = Reader::new(message);
         input.list()?;
         let name = input.text()?;
@@ -260,7 +266,7 @@ impl Link {
             }
             "log" => match input.optional(Reader::number)? {
                 Some(run) => _ = self.state().runs.get(&run).map(|run| run.send(Event::Log(rest(&input)))),
-                None => log::message(input.rest()),
+                None => log::message_of(release, input.rest()),
             },
             "pong" => {
                 self.state().pinged_after = None;
@@ -302,11 +308,13 @@ pub(crate) struct Frames<R> {
     buffer: BytesMut,
     /// The remaining messages of the current frame.
     frame: Bytes,
+    /// Also gets what the worker logs outside of turns.
+    pub release: Option<ReleaseLog>,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
     pub fn new(input: R) -> Self {
-        Self { input, buffer: BytesMut::new(), frame: Bytes::new() }
+        Self { input, buffer: BytesMut::new(), frame: Bytes::new(), release: None }
     }
 
     /// Reads up to the worker's first message that is not a line of its log.
@@ -389,7 +397,7 @@ mod tests {
     fn receive(link: &Link, name: &str, run: u64) {
         let mut message = Writer::default();
         message.list(3).text(name).unsigned(run).list(0);
-        link.deliver(&message.0.into(), &mut |name, _| panic!("{name}")).unwrap();
+        link.deliver(&message.0.into(), None, &mut |name, _| panic!("{name}")).unwrap();
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! Copies what workers log and print to the node's log.
 
 use crate::errors::{lossy_text, shortened};
+use afdg_runtime::handler_log::ReleaseLog;
 use afdg_worker_api::wire::Reader;
 use std::collections::VecDeque;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tracing::Level;
 
 /// Longer texts are truncated.
 const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -16,9 +18,19 @@ const LAST_LINES_MAX: usize = 20;
 
 /// Logs the level, the text and the trace of a `log` message.
 pub(crate) fn message(message: &[u8]) {
+    message_of(None, message);
+}
+
+/// Like [`message`]. Outside of turns, only `release` can tell to which app the lines belong.
+pub(crate) fn message_of(release: Option<&ReleaseLog>, message: &[u8]) {
     let mut input = Reader::new(message);
     let (level, text) = (input.text().unwrap_or_default(), lossy_text(&mut input).unwrap_or_default());
-    with_trace(level, &text, &lossy_text(&mut input).unwrap_or_default());
+    let trace = lossy_text(&mut input).unwrap_or_default();
+    with_trace(level, &text, &trace);
+    if let Some(release) = release.filter(|_| level != "debug") {
+        let lines = [text.trim_end()].into_iter().chain(trace.lines().take(TRACE_LINES_MAX));
+        lines.for_each(|line| release.push(level.parse().unwrap_or(Level::INFO), line));
+    }
 }
 
 /// Logs a text as one line, so that users' text in it can't forge another one. Each frame of the stack trace gets a line of
@@ -37,12 +49,19 @@ pub(crate) fn with_trace(level: &str, text: &str, trace: &str) {
 }
 
 /// Logs a worker's standard output and error until they end. Returns their last lines.
-pub(crate) async fn output(worker: u32, printed: impl AsyncRead + Unpin) -> String {
+pub(crate) async fn output(
+    worker: u32,
+    printed: impl AsyncRead + Unpin,
+    release: Option<ReleaseLog>,
+) -> String {
     let (mut printed, mut line, mut last_lines) = (BufReader::new(printed), Vec::new(), VecDeque::new());
     while (&mut printed).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0) {
         let text = printable(&String::from_utf8_lossy(line.trim_ascii_end()));
         line.clear();
-        tracing::info!(target: "afdg_worker::output", worker, "{text}");
+        let name = release.as_ref().map(ReleaseLog::name);
+        let (app, number) = (name.map(|name| &*name.app), name.map(|name| name.number));
+        tracing::info!(target: "afdg_worker::output", worker, app, release = number, "{text}");
+        release.iter().for_each(|release| release.push(Level::INFO, &text));
         if last_lines.len() == LAST_LINES_MAX {
             last_lines.pop_front();
         }
@@ -71,6 +90,6 @@ mod tests {
     async fn the_last_lines_of_any_output_are_printable() {
         let printed = ["x\n".repeat(100).as_bytes(), b"a\rb\x1b[2J\r\n\xff"].concat();
         let expected = "x\n".repeat(LAST_LINES_MAX - 2) + "a\\rb\\u{1b}[2J\n\u{fffd}";
-        assert_eq!(output(1, &printed[..]).await, expected);
+        assert_eq!(output(1, &printed[..], None).await, expected);
     }
 }

@@ -3,7 +3,8 @@
 use crate::{
     errors::WorkerError,
     options::WorkerOptions,
-    process::{self, Started},
+    process::{self, Kind, Started},
+    release::ReleaseSetup,
     stats::Counters,
     supervisor::Supervisor,
     suspects::{self, Suspect, Suspects},
@@ -14,7 +15,15 @@ use afdg_types::Backoff;
 use afdg_worker_api::Api;
 use futures::{StreamExt, future::OptionFuture, stream::FuturesUnordered};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     sync::{Notify, Semaphore, watch},
     time::Instant,
@@ -30,12 +39,22 @@ const WAITING_PER_TYPE: usize = 8;
 const FAILED_STARTS_MAX: u32 = 5;
 const START_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// The options, counters and failure signal of all pools of a node.
+/// The options, counters and failure signal of all pools of a node's own files, or of one release.
 pub(crate) struct Shared {
     pub options: WorkerOptions,
     pub counters: Arc<Counters>,
     /// Why workers can't be started any more.
     pub failure: watch::Sender<Option<String>>,
+    /// Number of workers for each file. Begins as that of `options`.
+    pub count: AtomicUsize,
+    pub release: Option<Arc<ReleaseSetup>>,
+}
+
+impl Shared {
+    pub fn new(options: WorkerOptions, release: Option<Arc<ReleaseSetup>>) -> Self {
+        let (count, failure) = (options.count.into(), watch::Sender::new(None));
+        Self { options, counters: Arc::default(), failure, count, release }
+    }
 }
 
 pub(crate) struct Pool {
@@ -225,7 +244,7 @@ impl Pool {
     /// Returns whether a missing worker is a spare one, or `None` if none is missing. Drains a worker that is too many.
     /// `starting` counts the shared and the spare workers that are on their way.
     fn missing(&self, [starting, starting_spares]: [usize; 2]) -> Option<bool> {
-        let (state, count) = (self.state(), self.shared.options.count.max(1));
+        let (state, count) = (self.state(), self.shared.count.load(Ordering::Relaxed).max(1));
         let shared = || state.workers.iter().filter(|worker| !worker.is_spare);
         let usable = state.usable(false).count();
         // The oldest ones stay, because they have loaded what their handlers import late.
@@ -247,7 +266,7 @@ impl Pool {
         if failures > 0 {
             tokio::time::sleep(START_BACKOFF.pause(failures)).await;
         }
-        let started = start_within_limit(&self.file, &self.shared.options).await?;
+        let started = start_within_limit(&self.file, &self.shared).await?;
         if started.hello != *self.api.hello() {
             let why = "its types have changed since the node started; restart the node".to_owned();
             return Err(WorkerError::Start { file: self.file.clone(), why });
@@ -282,7 +301,7 @@ impl Pool {
         });
     }
 
-    fn notify(&self) {
+    pub fn notify(&self) {
         self.has_changed.notify_waiters();
         self.has_work.notify_one();
     }
@@ -296,11 +315,14 @@ impl Pool {
 /// Starts a worker. Fails if it is too large from the beginning, because it would be replaced again and again.
 pub(crate) async fn start_within_limit(
     file: &std::path::Path,
-    options: &WorkerOptions,
+    shared: &Shared,
 ) -> Result<Started, WorkerError> {
-    let mut started = process::start(file, options.runs_hooks).await?;
-    let (mib, limit) = (started.process.memory_bytes() >> 20, options.memory_mib);
-    if mib >= limit {
+    let mut started =
+        process::start(file, &shared.options, shared.release.as_deref().map_or(Kind::Own, Kind::Release))
+            .await?;
+    let (mib, limit) = (started.process.memory_bytes() >> 20, shared.options.memory_mib);
+    // A release is measured while it loads.
+    if mib >= limit && shared.release.is_none() {
         let why =
             format!("it takes {mib} MiB of memory once it is loaded; raise --worker-memory-mib from {limit}");
         return Err(WorkerError::Start { file: file.to_owned(), why });

@@ -1,11 +1,16 @@
 //! Starts and ends the process of one worker.
 
-use crate::{dotenv, errors::WorkerError, family::Family, link::Frames, log};
+use crate::{
+    budget::Share, dotenv, errors::WorkerError, family::Family, link::Frames, log, options::WorkerOptions,
+    release::ReleaseSetup,
+};
 use afdg_process::environment;
+use afdg_runtime::handler_log::ReleaseLog;
 use afdg_worker_api::Hello;
 use futures::FutureExt;
 use rustix::process::{Pid, Signal, WaitOptions};
 use std::{
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     io,
     os::fd::OwnedFd,
@@ -25,6 +30,10 @@ use tokio::{
 
 /// Time in which a worker must have loaded its program.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same time for a release, as a multiple of the time for which a worker may hang. The default is equal.
+const RELEASE_START_HANGS: u32 = 12;
+/// Interval at which the memory of a release is measured while it loads. A program fills some 50 MiB in this time.
+const MEASURE_EVERY: Duration = Duration::from_millis(20);
 /// Time in which a worker that has closed its socket may exit by itself, and in which its last output arrives.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time in which a worker must have run its stop hooks.
@@ -41,9 +50,43 @@ const WATCHDOG: &str = "trap '' HUP INT TERM; read -r line; kill -s KILL 0";
 
 /// Loads a file in a worker, and returns its description.
 pub async fn describe(file: &Path) -> Result<Hello, WorkerError> {
-    let Started { mut process, hello, .. } = start(file, false).await?;
+    let options = WorkerOptions { runs_hooks: false, ..WorkerOptions::new(Vec::new()) };
+    describe_as(file, &options, Kind::Own).await
+}
+
+/// Like [`describe`], for a file that is about to be deployed: with the `env` and the memory of its app. Secrets that this
+/// machine lacks are empty.
+pub async fn rehearse(
+    file: &Path,
+    (env, secrets): (&BTreeMap<String, String>, &BTreeSet<String>),
+    memory_mib: u64,
+) -> Result<Hello, WorkerError> {
+    let options = WorkerOptions { runs_hooks: false, memory_mib, ..WorkerOptions::new(Vec::new()) };
+    describe_as(file, &options, Kind::Rehearsal { env, secrets }).await
+}
+
+async fn describe_as(file: &Path, options: &WorkerOptions, kind: Kind<'_>) -> Result<Hello, WorkerError> {
+    let Started { mut process, hello, .. } = start(file, options, kind).await?;
     process.kill().await;
     Ok(hello)
+}
+
+/// What a worker runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind<'a> {
+    /// A file of this program.
+    Own,
+    Release(&'a ReleaseSetup),
+    Rehearsal {
+        env: &'a BTreeMap<String, String>,
+        secrets: &'a BTreeSet<String>,
+    },
+}
+
+impl<'a> Kind<'a> {
+    fn release(self) -> Option<&'a ReleaseSetup> {
+        if let Self::Release(release) = self { Some(release) } else { None }
+    }
 }
 
 /// A worker that has loaded its program.
@@ -54,20 +97,37 @@ pub(crate) struct Started {
     pub output: OwnedWriteHalf,
 }
 
-pub(crate) async fn start(file: &Path, runs_hooks: bool) -> Result<Started, WorkerError> {
+pub(crate) async fn start(
+    file: &Path,
+    options: &WorkerOptions,
+    kind: Kind<'_>,
+) -> Result<Started, WorkerError> {
+    let (release, is_of_app) = (kind.release(), !matches!(kind, Kind::Own));
     let failed = |why: String| WorkerError::Start { file: file.to_owned(), why };
-    let command = command(file, runs_hooks).map_err(failed)?;
+    let command = command(file, options.runs_hooks, kind).map_err(failed)?;
     let program = command.as_std().get_program().to_string_lossy().into_owned();
-    let spawned = Process::spawn(command);
+    let log = release.map(|release| release.log.clone());
+    let spawned = Process::spawn(command, log.clone());
     let (mut process, socket) =
         spawned.map_err(|error| failed(format!("{program} can't be run: {error}")))?;
     let (input, output) = socket.into_split();
     let mut input = Frames::new(input);
-    let why = match tokio::time::timeout(START_TIMEOUT, input.hello()).await {
-        Ok(Ok(hello)) => return Ok(Started { process, hello, input, output }),
-        Ok(Err(why)) => why,
-        Err(_) => format!("it has not loaded within {} s", START_TIMEOUT.as_secs()),
+    input.release = log;
+    process.share = release.map(|release| release.budget.share(options.memory_mib));
+    let timeout = release.map_or(START_TIMEOUT, |_| options.hang * RELEASE_START_HANGS);
+    let loaded = tokio::select! {
+        hello = input.hello() => hello,
+        () = tokio::time::sleep(timeout) => Err(format!("it has not loaded within {} s", timeout.as_secs())),
+        why = process.await_excess(options.memory_mib), if is_of_app => Err(why),
     };
+    let why = match loaded {
+        Ok(hello) => return Ok(Started { process, hello, input, output }),
+        Err(why) => why,
+    };
+    if is_of_app && why != crate::link::CLOSED {
+        // It may still be allocating.
+        process.kill().await;
+    }
     let exit = process.exit_soon().await;
     process.kill().await;
     let lines = process.last_lines().await;
@@ -76,18 +136,21 @@ pub(crate) async fn start(file: &Path, runs_hooks: bool) -> Result<Started, Work
             "{program} lacks the package afdg; install it there, or name another interpreter in AFDG_PYTHON"
         ),
         Some(exit) => format!("its worker has ended ({exit})\n{lines}").trim_end().to_owned(),
+        None if is_of_app => format!("{why}\n{lines}").trim_end().to_owned(),
         None => why,
     }))
 }
 
 /// Returns the command of a worker for this file, or the reason why there is none.
-fn command(file: &Path, runs_hooks: bool) -> Result<Command, String> {
+fn command(file: &Path, runs_hooks: bool, kind: Kind<'_>) -> Result<Command, String> {
     std::fs::File::open(file).map_err(|error| error.to_string())?;
     let file = std::path::absolute(file).map_err(|error| error.to_string())?;
     let folder = file.parent().unwrap_or(Path::new("/"));
-    let mut command = match file.extension().and_then(|extension| extension.to_str()) {
+    let interpreter = kind.release().map(|release| release.interpreter.clone());
+    let extension = file.extension().and_then(|extension| extension.to_str());
+    let mut command = match extension {
         Some("py") => {
-            let mut command = Command::new(program_in("AFDG_PYTHON").unwrap_or_else(|| python(folder)));
+            let mut command = Command::new(interpreter.unwrap_or_else(|| interpreters(folder).0));
             // Without `-P`, a `types.py` in the folder would replace the standard library's.
             command.args(["-P", "-m", "afdg._worker"]);
             command
@@ -97,7 +160,7 @@ fn command(file: &Path, runs_hooks: bool) -> Result<Command, String> {
                 folder.ancestors().map(|folder| folder.join("node_modules/afdg/dist/worker.js"));
             let script = scripts.find(|script| script.exists());
             let script = script.ok_or("its project lacks the package afdg; install it there with npm")?;
-            let mut command = with_socket_moved(program_in("AFDG_NODE").unwrap_or_else(|| "node".into()));
+            let mut command = with_socket_moved(interpreter.unwrap_or_else(|| interpreters(folder).1));
             command.arg("--enable-source-maps").arg(script);
             command
         }
@@ -105,12 +168,36 @@ fn command(file: &Path, runs_hooks: bool) -> Result<Command, String> {
     };
     command.arg(&file).current_dir(folder);
     command.args((!runs_hooks).then_some("--no-hooks"));
+    if let Kind::Release(release) = kind {
+        if extension == Some("py") {
+            command.arg("--site").arg(&release.site);
+        }
+        let own = command
+            .as_std()
+            .get_envs()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+        let own: Vec<_> = own.collect();
+        command.env_clear().envs(DEFAULT_VARIABLES).envs(release.environment()).envs(own);
+        return Ok(command);
+    }
     command.envs(DEFAULT_VARIABLES.into_iter().filter(|(name, _)| variable(name).is_none()));
+    if let Kind::Rehearsal { secrets, .. } = kind {
+        command.envs(secrets.iter().filter(|name| variable(name).is_none()).map(|name| (name, "")));
+    }
     command.envs(dotenv::above(folder)?);
+    if let Kind::Rehearsal { env, .. } = kind {
+        command.envs(env);
+    }
     for name in environment::SECRETS {
         command.env_remove(name);
     }
     Ok(command)
+}
+
+/// Returns the Python and the Node that would run the files of this folder.
+pub fn interpreters(folder: &Path) -> (PathBuf, PathBuf) {
+    let python = program_in("AFDG_PYTHON").unwrap_or_else(|| python(folder));
+    (python, program_in("AFDG_NODE").unwrap_or_else(|| "node".into()))
 }
 
 /// Returns a command that gets the socket as descriptor 3. Node can't move it itself, and its children would read frames
@@ -159,10 +246,12 @@ pub(crate) struct Process {
     family_bytes: [u64; 2],
     /// Logs the output, and returns its last lines.
     output: JoinHandle<String>,
+    /// Only the worker of a release has one.
+    share: Option<Share>,
 }
 
 impl Process {
-    fn spawn(mut command: Command) -> io::Result<(Self, UnixStream)> {
+    fn spawn(mut command: Command, release: Option<ReleaseLog>) -> io::Result<(Self, UnixStream)> {
         let watchdog = Command::new(SHELL)
             .args(["-c", WATCHDOG, "afdg-watchdog"])
             .env_clear()
@@ -179,11 +268,14 @@ impl Process {
         command.stdin(OwnedFd::from(theirs)).stdout(printed.try_clone()?).stderr(printed);
         let child = command.process_group(leader.unwrap_or(0) as i32).spawn()?;
         let pid = child.id().unwrap_or(0);
-        let output = tokio::spawn(log::output(pid, lines));
+        let output = tokio::spawn(log::output(pid, lines, release));
         let group = Pid::from_raw(leader.unwrap_or(pid) as i32);
         let (family, surveyed_at) = (Family::new(pid, leader.unwrap_or(pid)), Instant::now());
-        let (survey, family_bytes) = Default::default();
-        Ok((Self { child, watchdog, pid, group, family, survey, surveyed_at, family_bytes, output }, socket))
+        let (survey, family_bytes, share) = Default::default();
+        Ok((
+            Self { child, watchdog, pid, group, family, survey, surveyed_at, family_bytes, output, share },
+            socket,
+        ))
     }
 
     pub fn pid(&self) -> u32 {
@@ -209,6 +301,26 @@ impl Process {
             }));
         }
         self.family.worker_bytes().max(self.family_bytes[0].min(self.family_bytes[1]))
+    }
+
+    /// Records the worker's memory in the budget for apps, and returns `false` if the worker has to be killed for it.
+    pub fn fits_budget(&self, bytes: u64) -> bool {
+        self.share.as_ref().is_none_or(|share| share.update(bytes))
+    }
+
+    /// Waits until a release that loads takes too much memory, and returns the reason for ending it.
+    async fn await_excess(&mut self, mib_max: u64) -> String {
+        loop {
+            tokio::time::sleep(MEASURE_EVERY).await;
+            let bytes = self.memory_bytes();
+            if bytes >> 20 >= mib_max {
+                return format!(
+                    "it takes more than {mib_max} MiB of memory while it loads; see 'memory_mib' in afdg.toml"
+                );
+            } else if !self.fits_budget(bytes) {
+                return "the node's memory for apps is used up; see its setting 'app_memory_mib'".to_owned();
+            }
+        }
     }
 
     /// Waits until the worker exits, and describes how.

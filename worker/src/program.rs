@@ -29,7 +29,7 @@ impl Program {
     /// Starts a worker for each file, and checks the files against the `.proto` files and the `native` types.
     pub async fn load(shared: &Arc<Shared>, native: &[TypeDescription]) -> Result<Self, WorkerError> {
         let options = &shared.options;
-        let firsts = try_join_all(options.files.iter().map(|file| start_within_limit(file, options))).await?;
+        let firsts = try_join_all(options.files.iter().map(|file| start_within_limit(file, shared))).await?;
         let hellos: Vec<_> = firsts.iter().map(|first| &first.hello).collect();
         let files =
             if options.writes_protos { generate::generate(&hellos, &options.proto)? } else { Vec::new() };
@@ -54,6 +54,9 @@ impl Program {
         for ((file, api), first) in options.files.iter().zip(apis).zip(firsts) {
             program.add(Pool::start(file.clone(), api, first, Arc::clone(shared)));
         }
+        if let Some(release) = &shared.release {
+            program.renumber(release.log.name().number);
+        }
         Ok(program)
     }
 
@@ -64,6 +67,23 @@ impl Program {
             self.types.entry(name.clone()).or_default().insert(*version, Some(pooled));
         }
         self.pools.push(pool);
+    }
+
+    /// Keeps only the newest version of each type, and gives it this number.
+    fn renumber(&mut self, number: u32) {
+        for versions in self.types.values_mut() {
+            let newest =
+                versions.pop_last().and_then(|(_, pooled)| pooled).and_then(|Pooled { remote, pool }| {
+                    let hosted = pool.api.hosted().iter().find(|hosted| hosted.index == remote.index)?;
+                    Some(Pooled { remote: RemoteType::with_version(&pool.api, hosted, number), pool })
+                });
+            *versions = [(number, newest)].into();
+        }
+    }
+
+    /// Lets the pools follow a changed number of workers.
+    pub fn restaff(&self) {
+        self.pools.iter().for_each(|pool| pool.notify());
     }
 
     /// Returns a version of a type, if workers have it. `None` selects the newest one.

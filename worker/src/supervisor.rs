@@ -12,6 +12,7 @@ use afdg_worker_api::wire::Reader;
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use tracing::Level;
 
 /// The interval of pings. Silence is counted in ticks, so that a pause of the node itself is not taken for a worker's.
 const TICK: Duration = Duration::from_millis(100);
@@ -52,6 +53,7 @@ impl Supervisor<'_> {
         };
         if cause != Cause::Retired {
             tracing::warn!(worker = pid, "a worker {cause}; its turns run again");
+            input.release.iter().for_each(|log| log.push(Level::WARN, &format!("a worker {cause}")));
         }
         self.counters.count_end(&cause);
         let may_stop = hello.has_stop_hooks && cause == Cause::Retired;
@@ -104,9 +106,12 @@ impl Supervisor<'_> {
                 );
                 worker.link.stall();
             }
-            let mib = memory.update(process.memory_bytes()) >> 20;
+            let bytes = memory.update(process.memory_bytes());
+            let mib = bytes >> 20;
             if mib >= memory_mib.saturating_mul(2) {
                 return Cause::Memory(2 * memory_mib);
+            } else if !process.fits_budget(bytes) {
+                return Cause::Memory(mib);
             } else if mib >= *memory_mib {
                 self.replace(
                     process.pid(),

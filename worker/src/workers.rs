@@ -8,10 +8,11 @@ use crate::{
     placement::Placement,
     pool::Shared,
     program::Program,
+    release::ReleaseSetup,
     stats::WorkerStats,
 };
 use afdg_agent::{
-    MessageId,
+    MessageId, NativeHost,
     host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
 };
 use async_trait::async_trait;
@@ -21,7 +22,6 @@ use std::{
     collections::VecDeque,
     sync::{Arc, atomic::Ordering},
 };
-use tokio::sync::watch;
 
 /// Number of messages that are remembered for having ended their workers.
 const BLAMED_MAX: usize = 64;
@@ -51,8 +51,28 @@ pub enum Reloaded {
 impl Workers {
     /// Loads the files, and returns once each has a worker.
     pub async fn start(options: WorkerOptions, native: Arc<dyn AgentHost>) -> Result<Self, WorkerError> {
-        let shared =
-            Arc::new(Shared { options, counters: Arc::default(), failure: watch::Sender::new(None) });
+        Self::load(Shared::new(options, None), native).await
+    }
+
+    /// Like [`Self::start`], for the files of a deployed release.
+    #[doc(hidden)] // For `afdg-program`.
+    pub async fn start_release(
+        options: WorkerOptions,
+        setup: Arc<ReleaseSetup>,
+    ) -> Result<Self, WorkerError> {
+        Self::load(Shared::new(options, Some(setup)), Arc::new(NativeHost::new())).await
+    }
+
+    /// Changes the number of workers for each file. Those that are too many end after their turns.
+    #[doc(hidden)] // For `afdg-program`.
+    pub fn set_count(&self, count: usize) {
+        if self.inner.shared.count.swap(count, Ordering::Relaxed) != count {
+            self.program().restaff();
+        }
+    }
+
+    async fn load(shared: Shared, native: Arc<dyn AgentHost>) -> Result<Self, WorkerError> {
+        let shared = Arc::new(shared);
         let program = Program::load(&shared, &native.types()).await?;
         Ok(Self::new(shared, native, program))
     }

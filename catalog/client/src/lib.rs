@@ -6,6 +6,7 @@
 //! last routes stay in use.
 
 mod admin;
+mod apps;
 mod client;
 mod copy;
 mod crashes;

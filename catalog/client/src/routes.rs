@@ -16,6 +16,7 @@ use afdg_types::{
     ClusterId, ClusterSettings, Epoch, Feature, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange,
     Term,
     access::AccessRules,
+    apps::Apps,
     definitions::Definitions,
     holds::Holds,
     shift::{Listing, Provenance, Shift},
@@ -45,6 +46,8 @@ pub struct Routes {
     /// The subscriptions and indexes. The topic of each subscription is among `topics`.
     pub definitions: Arc<Definitions>,
     pub holds: Arc<Holds>,
+    /// The descriptions of their current types are among `types`.
+    pub apps: Arc<Apps>,
     /// Version of the replicated formats that all servers can read. See [`afdg_types::limits::FORMAT_VERSION`].
     pub format_version: u32,
     /// The shifts in progress. Until a shift ends, its slots are listed with its source.
@@ -213,6 +216,7 @@ impl Routes {
             topics: self.share_topics(table.topics)?,
             definitions: self.share_definitions(table.definitions.as_deref())?,
             holds: self.share_holds(&table.holds)?,
+            apps: self.share_apps(table.apps.as_deref())?,
             format_version: table.format_version,
             shifts: table.shifts.iter().map(shift_from_wire).collect(),
             interrupted_shifts: table.interrupted_shifts,
@@ -235,6 +239,12 @@ impl Routes {
         let new = new.map_err(|error| TableRefused::Malformed(error.to_string()))?;
         let changed = new.filter(|new| *new != *self.definitions);
         Ok(changed.map_or_else(|| Arc::clone(&self.definitions), Arc::new))
+    }
+
+    fn share_apps(&self, wire: Option<&[u8]>) -> Result<Arc<Apps>, TableRefused> {
+        let new =
+            wire.map(Apps::decode).transpose().map_err(|error| TableRefused::Malformed(error.to_string()))?;
+        Ok(new.filter(|new| *new != *self.apps).map_or_else(|| Arc::clone(&self.apps), Arc::new))
     }
 
     fn share_holds(&self, wire: &[u8]) -> Result<Arc<Holds>, TableRefused> {

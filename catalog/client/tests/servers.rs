@@ -5,12 +5,13 @@
 use afdg_catalog_client::{Accepted, CatalogClient, NodeReport, Registration};
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeDefinitionsRequest,
-        ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
-        DeclareResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse,
-        ReadClockRequest, ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest,
-        RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest,
-        ReportRoutesResponse, RoutingTable, WatchRequest,
+        AnnounceRequest, AnnounceResponse, AppsResponse, CatalogAddress, ChangeAppRequest,
+        ChangeDefinitionsRequest, ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse,
+        DeclareRequest, DeclareResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest,
+        NoteCrashResponse, ReadAppsRequest, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
+        ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
+        RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RestoreAppsRequest, RoutingTable,
+        WatchRequest,
         catalog_server::{Catalog, CatalogServer},
     },
     peer_auth::{PeerToken, PeersOnly},
@@ -110,6 +111,18 @@ impl Catalog for Part {
         &self,
         _: Request<ChangeTopicsRequest>,
     ) -> Result<Response<ChangeTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn change_app(&self, _: Request<ChangeAppRequest>) -> Result<Response<AppsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn restore_apps(&self, _: Request<RestoreAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn read_apps(&self, _: Request<ReadAppsRequest>) -> Result<Response<AppsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

@@ -49,7 +49,8 @@ impl CatalogState {
             && self.rules == before.rules
             && self.topics == before.topics
             && self.definitions == before.definitions
-            && self.holds == before.holds;
+            && self.holds == before.holds
+            && self.apps == before.apps;
         let same_format = self.format_version() == before.format_version();
         hold!(self.format_version() >= before.format_version(), "the format version has decreased");
         let same =
@@ -202,6 +203,7 @@ impl CatalogState {
         }
         hold!(self.topics.is_consistent(), "{:?}", self.topics);
         find_broken(&self.definitions, &self.topics).map(InvariantBroken).map_or(Ok(()), Err)?;
+        crate::apps::find_broken(&self.apps, &self.types).map(InvariantBroken).map_or(Ok(()), Err)?;
         let indexes: Vec<u64> = self.audit.iter().map(|record| record.index).collect();
         hold!(indexes.len() <= AUDIT_RECORDS_MAX, "{} audit records", indexes.len());
         hold!(indexes.is_sorted_by(|a, b| a < b), "audit records out of order: {indexes:?}");

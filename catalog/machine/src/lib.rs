@@ -1,7 +1,7 @@
 //! The catalog's state machine: pure, synchronous, total.
 //!
 //! It owns the data on which all catalog servers agree: the cluster's id, its nodes, its regions with their
-//! slots, replicas and shifts, agent types, topics, subscriptions, indexes, settings, the addresses of the catalog
+//! slots, replicas and shifts, agent types, topics, subscriptions, indexes, apps, settings, the addresses of the catalog
 //! servers, and the audit log.
 //! Data that changes many times a second, such as the leader of a region or the time of a node's last heartbeat,
 //! is deliberately left out. The catalog's leader keeps it in memory, without replication.
@@ -10,6 +10,7 @@
 //! an [`Outcome`]. Times, ids and hashes are part of the command, so that every server computes the same
 //! state.
 
+mod apps;
 mod command;
 mod copy;
 #[doc(hidden)]
@@ -28,14 +29,14 @@ mod state;
 mod topic_additions;
 
 pub use command::{
-    AddRegions, AdminAction, AssignSlots, BackedUp, CancelChanges, ChangeDefinitions, ChangePause,
+    AddRegions, AdminAction, AssignSlots, BackedUp, CancelChanges, ChangeApp, ChangeDefinitions, ChangePause,
     ChangeProperties, ChangeRules, ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery,
     EndShift, FIRST_FORMAT_VERSION, FindRegions, ForgetNode, FormCluster, InterruptShift, KeepRegions,
     ManyAction, MergeRegion, NoteCrash, NoteProgress, OptionsChange, PauseChange, PlacePerNode, PlaceRegions,
     PreferLeaders, PutServer, RaiseFormat, Rebuild, RecordAction, RecoverRegion, RegionReady, RegisterNode,
-    RemoveRegion, RemoveServer, RemoveType, RepairSlots, RequestedBy, RestoreDefinitions, Revival,
-    RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, SplitRegion, StartMove,
-    StartShift, TopicChange, TopicChanged, UpgradeCluster,
+    RemoveRegion, RemoveServer, RemoveType, RepairSlots, RequestedBy, RestoreApps, RestoreDefinitions,
+    Revival, RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, SplitRegion,
+    StartMove, StartShift, TopicChange, TopicChanged, UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;

@@ -107,6 +107,8 @@ impl CatalogState {
             Command::InterruptShift(command) => command.apply(&mut next, index),
             Command::CancelChanges(command) => command.apply(&mut next, index),
             Command::ChangeProperties(command) => command.apply(&mut next, index),
+            Command::ChangeApp(command) => command.apply(&mut next, index),
+            Command::RestoreApps(command) => command.apply(&mut next, index),
         }?;
         next.interrupted.retain(|number| next.shifts.iter().any(|shift| shift.number == *number));
         let new_types =
@@ -129,6 +131,7 @@ impl CatalogState {
             || next.topics != self.topics
             || next.definitions != self.definitions
             || next.holds != self.holds
+            || next.apps.revision != self.apps.revision
         {
             next.epoch = Epoch(self.epoch.0.max(next.epoch.0) + 1);
         }

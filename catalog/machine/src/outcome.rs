@@ -1,7 +1,9 @@
 //! The results of commands.
 
 use crate::{NodeState, PlannedShift};
-use afdg_types::{ClusterId, NodeId, RegionId, definitions::Definitions, shift::Shift, topics::Topic};
+use afdg_types::{
+    ClusterId, NodeId, RegionId, apps::Apps, definitions::Definitions, shift::Shift, topics::Topic,
+};
 use std::sync::Arc;
 
 /// The result of a committed command. A refused command has changed nothing.
@@ -27,6 +29,7 @@ pub enum Reply {
     TopicChanged(Topic),
     TopicsRestored,
     DefinitionsChanged(Arc<Definitions>),
+    AppsChanged(Arc<Apps>),
     CrashNoted,
     SlotsVerified,
     Planned(PlannedShift),

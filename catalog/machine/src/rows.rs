@@ -25,6 +25,7 @@
 //! | `definition-additions` | the offsets that rebuilds replay, and pauses without a topic; absent until the first one |
 //! | `restored-backup` | id of the backup whose definitions were restored; absent until then |
 //! | `holds` | pauses and crashes; absent until the first one |
+//! | `apps` | the apps and their releases; absent until the first deployment |
 //! | `audit/` and the record's index (u64 BE) | one audit record |
 //!
 //! A value is a byte with the format version, followed by postcard. Agent types and audit records have
@@ -61,6 +62,7 @@ const DEFINITIONS: &[u8] = b"definitions";
 const DEFINITION_ADDITIONS: &[u8] = b"definition-additions";
 const RESTORED_BACKUP: &[u8] = b"restored-backup";
 const HOLDS: &[u8] = b"holds";
+const APPS: &[u8] = b"apps";
 const AUDIT: &[u8] = b"audit/";
 const SCAN_ROWS_MAX: usize = 256;
 
@@ -127,6 +129,9 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     store_topics(old, new, rows)?;
     if old.holds != new.holds {
         rows.put(Bytes::from_static(HOLDS), encode(&new.holds)?);
+    }
+    if old.apps.revision != new.apps.revision {
+        rows.put(Bytes::from_static(APPS), encode(&new.apps)?);
     }
     let last = old.audit.back().map(|record| record.index);
     for record in new.audit.iter().filter(|record| Some(record.index) > last) {
@@ -220,6 +225,9 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     load_topics(&mut state, rows)?;
     if let Some(row) = rows.get(HOLDS)? {
         state.holds = decode(HOLDS, &row)?;
+    }
+    if let Some(row) = rows.get(APPS)? {
+        state.apps = decode(APPS, &row)?;
     }
     scan(rows, AUDIT, |record: AuditRecord| state.audit.push_back(record))?;
     state.validate().map_err(|broken| RowsError(broken.to_string()))?;

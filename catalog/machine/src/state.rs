@@ -4,6 +4,7 @@ use crate::{Refusal, Reply, Reshaping, TopicChanged, limits::AUDIT_RECORDS_MAX};
 use afdg_types::{
     ClusterId, ClusterSetting, Epoch, Feature, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
     access::AccessRules,
+    apps::Apps,
     definitions::Definitions,
     holds::Holds,
     shift::{Provenance, Shift},
@@ -86,6 +87,8 @@ pub struct CatalogState {
     pub restored_backup: Option<String>,
     #[serde(skip)]
     pub holds: Arc<Holds>,
+    #[serde(skip)]
+    pub apps: Arc<Apps>,
     /// Oldest first.
     #[serde(skip)]
     pub audit: VecDeque<AuditRecord>,
@@ -213,7 +216,7 @@ pub enum MoveCause {
     Requested,
 }
 
-/// An agent type, as described by the node that has registered it last.
+/// An agent type, as described by the current release of its app, or else by the node that has registered it last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentType {
     /// Full name of the protobuf service.

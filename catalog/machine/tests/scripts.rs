@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used)] // clippy's exception for tests does not cover helpers
 
+#[path = "scripts/apps.rs"]
+mod apps;
 #[path = "scripts/definitions.rs"]
 mod definitions;
 #[path = "scripts/rebuild.rs"]
@@ -87,6 +89,12 @@ fn render(outcome: Outcome) -> String {
         Outcome::Done(Reply::TopicChanged(topic)) => format!("topic {}", topic.id),
         Outcome::Done(Reply::TopicsRestored) => "topics restored".to_owned(),
         Outcome::Done(Reply::DefinitionsChanged(all)) => format!("revision {}", all.revision),
+        Outcome::Done(Reply::AppsChanged(apps)) => {
+            let shown = apps.by_name.iter().map(|(name, app)| {
+                format!("{name} has {} of {:?}", app.current.unwrap_or(0), app.releases.keys())
+            });
+            shown.collect()
+        }
         Outcome::Done(Reply::CrashNoted) => "crash noted".to_owned(),
         Outcome::Done(Reply::Planned(plan)) => {
             format!("planned {} -> {}: {}", plan.from, plan.to, plan.slots)

@@ -282,6 +282,8 @@ fn describe(agent_type: &AgentType, state: &CatalogState) -> admin::AgentType {
         version: agent_type.version.clone(),
         // The extension adds them from its routes.
         versions: Vec::new(),
+        app: String::new(),
+        release: 0,
         descriptors: agent_type.descriptors.clone(),
         limits: type_limits(&limits_of(&agent_type.name, state)),
     }

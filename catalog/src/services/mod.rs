@@ -1,6 +1,7 @@
 //! The catalog's gRPC services. Each handler decodes the request, makes a call and encodes the result.
 
 mod announcements;
+mod apps;
 mod cluster;
 mod copies;
 mod declarations;

@@ -13,11 +13,12 @@ use afdg_catalog_machine::{
 };
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
-        ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest, DeclareResponse, HeartbeatRequest,
-        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ProcessReport, ReadClockRequest,
-        ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
-        RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RoutingTable,
+        AnnounceRequest, AnnounceResponse, AppsResponse, ChangeAppRequest, ChangeDefinitionsRequest,
+        ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
+        DeclareResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse,
+        ProcessReport, ReadAppsRequest, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
+        ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
+        RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RestoreAppsRequest, RoutingTable,
         TypeDescriptor, WatchRequest, catalog_server::Catalog,
     },
     status::of_grid_error,
@@ -234,7 +235,7 @@ impl NodesService {
     }
 }
 
-fn agent_type(wire: TypeDescriptor) -> AgentType {
+pub(super) fn agent_type(wire: TypeDescriptor) -> AgentType {
     let methods = wire.methods.into_iter().map(|method| Method {
         name: method.name,
         read_only: method.read_only,
@@ -346,6 +347,24 @@ impl Catalog for NodesService {
     async fn declare(&self, request: Request<DeclareRequest>) -> Result<Response<DeclareResponse>, Status> {
         let declared = self.core.declare(request.into_inner()).await;
         declared.map(|()| Response::new(DeclareResponse {})).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn change_app(&self, request: Request<ChangeAppRequest>) -> Result<Response<AppsResponse>, Status> {
+        let response = self.core.change_app(request.into_inner()).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn restore_apps(
+        &self,
+        request: Request<RestoreAppsRequest>,
+    ) -> Result<Response<AppsResponse>, Status> {
+        let response = self.core.restore_apps(request.into_inner()).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn read_apps(&self, request: Request<ReadAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+        let response = self.core.read_apps(request.into_inner()).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingTable, Status>> + Send>>;

@@ -5,7 +5,7 @@ use afdg_client::internal::Retries;
 use afdg_proto::{
     pb::admin::{
         CreateSnapshotRequest, ReadSnapshotRequest, ReadSnapshotResponse, Snapshot, UpdateSnapshotRequest,
-        backups_client::BackupsClient, cluster_client::ClusterClient,
+        apps_client::AppsClient, backups_client::BackupsClient, cluster_client::ClusterClient,
     },
     status::to_call_error,
 };
@@ -45,6 +45,10 @@ impl Grid {
 
     pub(crate) fn backups(&self) -> BackupsClient<Channel> {
         BackupsClient::new(self.channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX)
+    }
+
+    pub(crate) fn apps(&self) -> AppsClient<Channel> {
+        AppsClient::new(self.channel.clone())
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Channel> {

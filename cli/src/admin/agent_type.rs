@@ -184,7 +184,13 @@ fn table(types: &[AgentType]) -> Table {
     for agent_type in types {
         let methods: Vec<_> = agent_type.methods.iter().map(|method| method.name.as_str()).collect();
         let versions: Vec<_> = agent_type.versions.iter().map(|version| version.number.to_string()).collect();
-        table.row([agent_type.name.clone(), versions.join(", "), methods.join(", ")]);
+        let release =
+            (agent_type.release > 0).then(|| format!("release {} of {}", agent_type.release, agent_type.app));
+        table.row([
+            agent_type.name.clone(),
+            Vec::from_iter(versions.into_iter().chain(release)).join(", "),
+            methods.join(", "),
+        ]);
     }
     table
 }
@@ -193,6 +199,9 @@ fn table(types: &[AgentType]) -> Table {
 fn describe(agent_type: &AgentType, output: &mut Output) -> anyhow::Result<()> {
     let mut fields = Table::fields();
     fields.field("type", &agent_type.name).field("schema hash", &agent_type.version);
+    if agent_type.release > 0 {
+        fields.field("code", format_args!("release {} of {}", agent_type.release, agent_type.app));
+    }
     for version in &agent_type.versions {
         let mut nodes = version.nodes.clone();
         nodes.sort_by_cached_key(|name| numbered(name));
@@ -230,7 +239,7 @@ fn as_json(agent_type: &AgentType) -> serde_json::Value {
         .map(|version| json!({"number": version.number, "nodes": version.nodes}))
         .collect();
     let reentrant = reentrancy(agent_type).ok().flatten();
-    json!({"name": agent_type.name, "version": agent_type.version, "versions": versions, "reentrant": reentrant, "methods": methods,
+    json!({"name": agent_type.name, "version": agent_type.version, "versions": versions, "app": agent_type.app, "release": agent_type.release, "reentrant": reentrant, "methods": methods,
            "limits": limits})
 }
 

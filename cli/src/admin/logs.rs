@@ -55,6 +55,7 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
         agent: agent_field(args.agent.as_deref())?,
         message_id: args.message.as_deref().map(id_field).transpose()?.unwrap_or_default(),
         limit: if args.limit == 0 { LINES_MAX } else { args.limit },
+        ..Default::default()
     };
     let client = Client::connect(&args.endpoint).await?;
     let found = client.messages().list_log_lines(request.clone()).await;

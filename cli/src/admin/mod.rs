@@ -46,7 +46,7 @@ pub mod subscription;
 pub mod top;
 pub mod topology;
 mod type_check;
-mod waiting;
+pub(crate) mod waiting;
 pub mod zones;
 
 use crate::{call::fetch_types, client::Client};

@@ -47,6 +47,7 @@ Examples:
     --per-second 100 --reason 'nightly report'
   afdg rule add token:billing read 'orders*' --reason 'reads these topics'
   afdg rule add token:billing join billing --reason 'as this consumer group'
+  afdg rule add token:ci deploy shop --reason 'deploys this app'
   afdg rule test cert:acme-app bank.v1.Account/acme-1 Deposit")]
 pub struct RuleArgs {
     #[command(subcommand)]
@@ -115,8 +116,8 @@ pub(super) struct Draft {
     /// Permission that the rule grants
     #[arg(value_enum)]
     pub allow: Allow,
-    /// The agents as TYPE/KEY, or the topics or consumer groups; a final '*' stands for any text
-    #[arg(required_if_eq_any(["call", "publish", "read", "join"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
+    /// The agents as TYPE/KEY, or the topics, consumer groups or apps; a final '*' stands for any text
+    #[arg(required_if_eq_any(["call", "publish", "read", "join", "deploy"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
     pub names: String,
     /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters, and '$http:METHOD' opens an HTTP method's route [default: all]
     #[arg(long = "method", value_name = "METHOD")]
@@ -135,6 +136,7 @@ impl Draft {
             Allow::Publish => Permission::Publish,
             Allow::Read => Permission::Read,
             Allow::Join => Permission::Join,
+            Allow::Deploy => Permission::Deploy,
         };
         let is_call = allows == Permission::Call;
         if matches!(self.allow, Allow::Admin | Allow::Observe) && !self.names.is_empty() {
@@ -176,6 +178,8 @@ pub(super) enum Allow {
     Read,
     /// Join consumer groups, and read and commit their positions
     Join,
+    /// Deploy and roll back apps, and read their logs
+    Deploy,
 }
 
 pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
@@ -305,6 +309,7 @@ fn word(permission: Permission) -> &'static str {
         Permission::Publish => "publish",
         Permission::Read => "read",
         Permission::Join => "join",
+        Permission::Deploy => "deploy",
         Permission::Unspecified => "unknown",
     }
 }

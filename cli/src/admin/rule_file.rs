@@ -130,7 +130,7 @@ fn to_wire(Entry { who, may, agents, names, methods, per_second_max, .. }: Entry
     let (names, misplaced) = if may == Allow::Call { (agents, names) } else { (names, agents) };
     anyhow::ensure!(
         misplaced.is_empty(),
-        "'call' takes 'agents', and rules for topics and groups take 'names'"
+        "'call' takes 'agents', and rules for topics, groups and apps take 'names'"
     );
     let per_second = (per_second_max > 0).then_some(per_second_max);
     Draft { who, allow: may, names, methods, per_second }.into_wire()

@@ -11,7 +11,9 @@ use crate::{
 };
 use afdg_agent::host::AgentHost;
 use afdg_program::workers::{self, WorkerFiles};
-use afdg_proto::pb::admin::{InspectTypeRequest, InspectTypeResponse, ListIndexesRequest, ListTopicsRequest};
+use afdg_proto::pb::admin::{
+    AgentType, InspectTypeRequest, InspectTypeResponse, ListIndexesRequest, ListTopicsRequest,
+};
 use afdg_region_node::type_check::{self, Existing, Input, Report};
 use afdg_runtime::process;
 use clap::{Args, value_parser};
@@ -71,8 +73,11 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     // Types are also known while the catalog can't be reached.
     let nodes = topology::nodes(&client).await.unwrap_or_default();
     let mut recent_schemas: Vec<u64> = nodes.into_iter().flat_map(|node| node.recent_schemas).collect();
-    for found in known.all().iter().filter(|found| args.types.is_empty() || args.types.contains(&found.name))
-    {
+    // No program needs the types of apps. Each deployment checks them.
+    let is_selected = |found: &&AgentType| {
+        if args.types.is_empty() { found.release == 0 } else { args.types.contains(&found.name) }
+    };
+    for found in known.all().iter().filter(is_selected) {
         let inspected = client
             .agents()
             .inspect_type(InspectTypeRequest { r#type: found.name.clone(), agents: args.sample })

@@ -64,6 +64,11 @@ impl Waiting {
         self.spinner.suspend(|| tell_prose(text));
     }
 
+    /// For a check that waits by itself.
+    pub fn shorten_pauses(&mut self) {
+        self.pause = PAUSE_MIN;
+    }
+
     /// Shows `state`, and sleeps until the next check. Fails after the timeout.
     pub async fn pause(&mut self, state: &str) -> anyhow::Result<()> {
         ensure!(self.elapsed() < self.timeout, "the wait has reached its --timeout: {state}");

@@ -375,10 +375,8 @@ mod tests {
         Types::new(vec![AgentType {
             name: "test.v1.Account".into(),
             methods: vec![method("Deposit", false), method("Get", true)],
-            version: String::new(),
             descriptors: files.into(),
-            limits: Vec::new(),
-            versions: Default::default(),
+            ..Default::default()
         }])
         .unwrap()
     }

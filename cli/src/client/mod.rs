@@ -15,9 +15,9 @@ use crate::{
 use afdg_client::internal::{CONNECT_TIMEOUT, InvalidSetting, ShowToken, transport};
 use afdg_proto::pb::{
     admin::{
-        agents_client::AgentsClient, cluster_client::ClusterClient, dead_letters_client::DeadLettersClient,
-        groups_client::GroupsClient, indexes_client::IndexesClient, limits_client::LimitsClient,
-        messages_client::MessagesClient, schedules_client::SchedulesClient,
+        agents_client::AgentsClient, apps_client::AppsClient, cluster_client::ClusterClient,
+        dead_letters_client::DeadLettersClient, groups_client::GroupsClient, indexes_client::IndexesClient,
+        limits_client::LimitsClient, messages_client::MessagesClient, schedules_client::SchedulesClient,
         subscriptions_client::SubscriptionsClient, topics_client::TopicsClient as TopicsAdminClient,
     },
     v1::{grid_client::GridClient, topics_client::TopicsClient},
@@ -89,6 +89,10 @@ impl Client {
 
     pub fn dead_letters(&self) -> DeadLettersClient<Identified> {
         DeadLettersClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
+    }
+
+    pub fn apps(&self) -> AppsClient<Identified> {
+        AppsClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
     }
 
     pub fn groups(&self) -> GroupsClient<Identified> {

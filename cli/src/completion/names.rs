@@ -42,6 +42,7 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
         "REGION" => names
             .extend(topology::regions(&client().await?).await?.iter().map(|region| region.id.to_string())),
         "TYPE" => names.extend(types().await?.all().iter().map(|known| known.name.clone())),
+        "APP" => names.extend(crate::app::fetch(&client().await?, "").await?.into_iter().map(|app| app.name)),
         "TOPIC" => names.extend(topic::fetch(&client().await?).await?.into_iter().map(|topic| topic.name)),
         "GROUP" => names.extend(
             group::fetch(&client().await?, String::new()).await?.0.into_iter().map(|group| group.name),

@@ -17,9 +17,11 @@ const OPTIONS_PROTO: &str = concat!(
 /// Some templates have other names, so that git, npm and Docker don't treat them as their own files.
 const PYTHON_FILES: &[(&str, &str)] = &[
     (".dockerignore", include_str!("../../template-python/dockerignore")),
+    (".github/workflows/deploy.yml", include_str!("../../template-python/deploy.yml")),
     (".gitignore", include_str!("../../template-python/gitignore")),
     ("Dockerfile", include_str!("../../template-python/Dockerfile.in")),
     ("README.md", include_str!("../../template-python/README.md")),
+    ("afdg.toml", include_str!("../../template-python/afdg.toml")),
     ("cart.py", include_str!("../../template-python/cart.py")),
     ("compose.yaml", COMPOSE_FILE),
     ("proto/afdg/options.proto", OPTIONS_PROTO),
@@ -32,9 +34,11 @@ const PYTHON_FILES: &[(&str, &str)] = &[
 
 const TYPESCRIPT_FILES: &[(&str, &str)] = &[
     (".dockerignore", include_str!("../../template-typescript/dockerignore")),
+    (".github/workflows/deploy.yml", include_str!("../../template-typescript/deploy.yml")),
     (".gitignore", include_str!("../../template-typescript/gitignore")),
     ("Dockerfile", include_str!("../../template-typescript/Dockerfile.in")),
     ("README.md", include_str!("../../template-typescript/README.md")),
+    ("afdg.toml", include_str!("../../template-typescript/afdg.toml")),
     ("cart.test.ts", include_str!("../../template-typescript/cart.test.ts")),
     ("cart.ts", include_str!("../../template-typescript/cart.ts")),
     ("compose.yaml", COMPOSE_FILE),

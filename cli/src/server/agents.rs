@@ -10,7 +10,7 @@ pub struct ExampleArgs {
     /// Also host the agents of this example, and create its topics and indexes
     #[arg(long, value_enum)]
     example: Option<Example>,
-    /// Host the default example agents beside those of files in Python or TypeScript
+    /// Host the default example agents beside those of files and apps
     #[arg(long)]
     with_examples: bool,
 }
@@ -28,15 +28,15 @@ enum Example {
 }
 
 impl ExampleArgs {
-    /// Returns the agents in Rust. Those of files replace the default examples, unless these are requested.
-    pub fn host(self, has_files: bool) -> Arc<dyn AgentHost> {
+    /// Returns the agents in Rust. Those of files and apps replace the default examples, unless these are requested.
+    pub fn host(self, has_others: bool) -> Arc<dyn AgentHost> {
         let added = match self.example {
             Some(Example::Retail) => afdg_example_retail::types(),
             Some(Example::Tickets) => afdg_example_tickets::types(),
             Some(Example::Feed) => vec![afdg_example_counter::feed::counter()],
             None => Vec::new(),
         };
-        let host = if has_files && !self.with_examples { NativeHost::new() } else { default_examples() };
+        let host = if has_others && !self.with_examples { NativeHost::new() } else { default_examples() };
         Arc::new(added.into_iter().fold(host, NativeHost::with))
     }
 }

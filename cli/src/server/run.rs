@@ -18,7 +18,8 @@ pub(super) async fn serve(
     match configuration {
         Configuration::Catalog(config) => catalog(config, &process).await,
         Configuration::RegionNode(config) => {
-            workers::serve(config, &process, workers.options()?, examples.host(workers.has_files())).await
+            let host = examples.host(workers.has_files() || process.apps.is_some());
+            workers::serve(config, &process, workers.options()?, host).await
         }
         Configuration::Extension(config) => extension(config, &process).await,
     }

@@ -64,6 +64,12 @@ pub const STOP_WAIT_MS: &str = "AFDG_STOP_WAIT_MS";
 pub const REVISION: &str = "AFDG_REVISION";
 /// URL of the schema registry with which subscriptions decode records. It may contain a user and a password.
 pub const SCHEMA_REGISTRY: &str = "AFDG_SCHEMA_REGISTRY";
+/// The file with the public keys that may sign the releases of apps. Without it, a region node runs no deployed code.
+pub const DEPLOY_KEYS: &str = "AFDG_DEPLOY_KEYS";
+/// The folder with a file `APP.NAME` for each secret of an app.
+pub const APP_SECRETS: &str = "AFDG_APP_SECRETS";
+/// Memory in MiB for the workers of all apps on a region node.
+pub const APP_MEMORY_MIB: &str = "AFDG_APP_MEMORY_MIB";
 /// Number of worker processes for each file with agents in Python or TypeScript.
 pub const WORKERS: &str = "AFDG_WORKERS";
 /// Memory of a worker in MiB, above which the worker is replaced.
@@ -85,7 +91,7 @@ pub const SECRETS: [&str; 5] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, 
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
 /// for the SDKs' tests.
-const KNOWN: [&str; 46] = [
+const KNOWN: [&str; 49] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -118,6 +124,9 @@ const KNOWN: [&str; 46] = [
     REVISION,
     TEST_FORMAT_VERSION,
     SCHEMA_REGISTRY,
+    DEPLOY_KEYS,
+    APP_SECRETS,
+    APP_MEMORY_MIB,
     WORKERS,
     WORKER_MEMORY_MIB,
     WORKER_HANG_MS,

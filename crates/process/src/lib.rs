@@ -19,7 +19,7 @@ mod traces;
 pub use end::End;
 pub use error::{ProcessError, SettingsError};
 pub use peer_token::peer_token;
-pub use process_settings::{ProcessFile, ProcessSettings};
+pub use process_settings::{AppSettings, ProcessFile, ProcessSettings};
 pub use protection::{Protection, ProtectionFile};
 pub use settings::{Settings, Shown, Value, read_file};
 pub use substitutes::substitutes;

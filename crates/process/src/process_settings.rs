@@ -6,6 +6,7 @@ use crate::{
 };
 use afdg_runtime::{MetricsToken, World, process};
 use afdg_types::Role;
+use std::path::PathBuf;
 
 const LOG_DEFAULT: &str = "info";
 /// Default log level of openraft. It logs every vote at INFO, and at WARN every attempt to reach a peer that
@@ -36,8 +37,21 @@ pub struct ProcessSettings {
     pub metrics_token: Option<MetricsToken>,
     /// Only region nodes have one. See [`World::schema_registry`].
     pub schema_registry: Option<String>,
+    /// Only region nodes with the setting `deploy_keys` have them.
+    pub apps: Option<AppSettings>,
     pub protection: Protection,
     pub traces: TraceSettings,
+}
+
+/// The settings with which a region node runs deployed code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppSettings {
+    /// The file with the public keys.
+    pub keys: PathBuf,
+    /// The folder with the secrets.
+    pub secrets: Option<PathBuf>,
+    /// Memory for the workers of all apps.
+    pub memory_mib: u64,
 }
 
 impl ProcessSettings {
@@ -75,6 +89,7 @@ impl ProcessSettings {
             health_listen,
             metrics_token,
             schema_registry: None,
+            apps: None,
             protection,
             traces: file.traces.resolve(role, settings)?,
         })

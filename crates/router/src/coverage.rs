@@ -44,6 +44,7 @@ macro_rules! covering {
 
 covering!(
     CancelSchedulesResponse,
+    CountWaitingResponse,
     DescribeMessageResponse,
     FindMessageResponse,
     GetProgressResponse,

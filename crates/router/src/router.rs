@@ -15,6 +15,7 @@ use afdg_region_client::{RegionClient, RegionClients};
 use afdg_runtime::{Clock, Entropy, World};
 use afdg_types::{
     AgentRef, CallError, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest, Slot,
+    apps::LAYER_TYPE,
     is_built_in,
     limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
     named_limits::LIMIT_TYPE,
@@ -121,7 +122,8 @@ impl Router {
             let repeats_end = || Instant::now() + Duration::from_millis(self.routes().settings.repeats_ms());
             let deadline = message.deadline.unwrap_or_else(repeats_end);
             // Calls that wait for a named limit can fill the router, and only the messages to that limit let them go on.
-            let is_counted = message.agent.agent_type() != LIMIT_TYPE;
+            // The same holds for calls that wait for code, and its layers.
+            let is_counted = ![LIMIT_TYPE, LAYER_TYPE].contains(&message.agent.agent_type());
             let _shares = self.take_shares(bytes)?;
             let _admitted = if is_counted { Some(inner.admit(&message, deadline).await?) } else { None };
             let until = if message.deadline.is_some() { deadline.min(ready_wait_end()) } else { deadline };

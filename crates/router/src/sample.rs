@@ -50,10 +50,12 @@ impl Router {
         .boxed()
     }
 
-    /// Returns some suspended messages of a type as saved workflows, and the number of others that did not fit.
+    /// Returns some suspended messages of a type as saved workflows, and the number of others that did not fit. A `version`
+    /// selects those that it has begun.
     pub fn sample_workflows<'a>(
         &'a self,
         agent_type: &'a str,
+        version: Option<u32>,
         until: Instant,
     ) -> BoxFuture<'a, Result<(Vec<String>, u32), CallError>> {
         async move {
@@ -61,7 +63,7 @@ impl Router {
             let ask = move |node: RegionClient, time, region: RegionId, slots: SlotSet| async move {
                 let (region, r#type, slots) = (region.0, agent_type.to_owned(), slots_to_wire(&slots));
                 node.save_messages(
-                    SaveMessagesRequest { region, r#type, bytes_max, slots, ..Default::default() },
+                    SaveMessagesRequest { region, r#type, bytes_max, slots, version, ..Default::default() },
                     time,
                 )
                 .await

@@ -8,7 +8,7 @@ mod principal;
 pub use placeholders::{SUBJECT, has_placeholder};
 pub use principal::{CLAIM_PREFIX, Claims, Principal, is_claim_name};
 
-use crate::topics::check_topic_name;
+use crate::{apps::check_app_name, topics::check_topic_name};
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
@@ -62,6 +62,8 @@ pub enum Permission {
     /// Like [`Permission::Call`], but `{subject}` in `agents` stands for the caller's name, and `{claim.NAME}` for each
     /// value of its claim. In a stored `Call`, these texts are part of a key.
     CallOwn { agents: String, methods: BTreeSet<String>, per_second_max: Option<u32> },
+    /// Deploy, roll back and remove the apps whose names fit this pattern, and read their logs.
+    Deploy(String),
 }
 
 /// The calls that a rule allows one caller.
@@ -83,17 +85,20 @@ impl Permission {
                     |own: String| Calls { agents: own.into(), methods, per_second_max: *per_second_max };
                 (None, placeholders::fill(agents, who).into_iter().map(calls).collect())
             }
-            Self::Administer | Self::Observe | Self::Publish(_) | Self::Read(_) | Self::Join(_) => {
-                (None, Vec::new())
-            }
+            Self::Administer
+            | Self::Observe
+            | Self::Publish(_)
+            | Self::Read(_)
+            | Self::Join(_)
+            | Self::Deploy(_) => (None, Vec::new()),
         };
         literal.into_iter().chain(filled)
     }
 
-    /// Returns the pattern for the names of topics or consumer groups, if the permission is about them.
+    /// Returns the pattern for the names of topics, consumer groups or apps, if the permission is about them.
     pub fn names(&self) -> Option<&str> {
         match self {
-            Self::Publish(names) | Self::Read(names) | Self::Join(names) => Some(names),
+            Self::Publish(names) | Self::Read(names) | Self::Join(names) | Self::Deploy(names) => Some(names),
             Self::Administer | Self::Observe | Self::Call { .. } | Self::CallOwn { .. } => None,
         }
     }
@@ -143,6 +148,11 @@ impl AccessRule {
         {
             return invalid(format!("'{topics}' is no topic such as orders or acme-*"));
         }
+        if let Permission::Deploy(apps) = &self.allows
+            && check_app_name(&apps.replace('*', "x")).is_err()
+        {
+            return invalid(format!("'{apps}' is no app such as shop or acme-*"));
+        }
         let (Permission::Call { agents, methods, per_second_max }
         | Permission::CallOwn { agents, methods, per_second_max }) = &self.allows
         else {
@@ -177,6 +187,7 @@ impl fmt::Display for AccessRule {
             Permission::Publish(topics) => return write!(f, "publish to {topics}"),
             Permission::Read(topics) => return write!(f, "read {topics}"),
             Permission::Join(groups) => return write!(f, "join {groups}"),
+            Permission::Deploy(apps) => return write!(f, "deploy {apps}"),
             Permission::Call { agents, methods, per_second_max }
             | Permission::CallOwn { agents, methods, per_second_max } => (agents, methods, per_second_max),
         };
@@ -400,6 +411,12 @@ impl AccessRules {
         let who = who.into();
         let joins = |allows: &Permission| matches!(allows, Permission::Join(groups) if fits(groups, group));
         self.may_administer(who) || self.of(who).any(|(_, allows)| joins(allows))
+    }
+
+    pub fn may_deploy<'a>(&self, who: impl Into<Principal<'a>>, app: &str) -> bool {
+        let who = who.into();
+        let deploys = |allows: &Permission| matches!(allows, Permission::Deploy(apps) if fits(apps, app));
+        self.may_administer(who) || self.of(who).any(|(_, allows)| deploys(allows))
     }
 
     /// Returns whether a caller may do anything at all.

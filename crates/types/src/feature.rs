@@ -67,6 +67,8 @@ pub enum Feature {
     PassedDeadlines,
     /// Each [use](crate::MessageId::of_use) of an idempotency key has its own calls and sends.
     UsesOfKeys,
+    /// Apps, their layers, and the permission to deploy them.
+    Apps,
 }
 
 impl Feature {
@@ -94,6 +96,7 @@ impl Feature {
             Self::Overlap | Self::WorkflowHistory => 16,
             Self::NamedLimits | Self::Expiry | Self::ListCursors => 17,
             Self::PassedDeadlines | Self::UsesOfKeys => 18,
+            Self::Apps => 19,
         }
     }
 

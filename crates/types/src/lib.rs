@@ -7,6 +7,7 @@
 pub mod access;
 mod address;
 mod agent_ref;
+pub mod apps;
 mod backoff;
 mod call_error;
 mod cluster_settings;

@@ -191,11 +191,27 @@ pub const SERIES_INTERVALS: usize = 90;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 18;
+pub const FORMAT_VERSION: u32 = 19;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.
 pub const TYPE_VERSIONS_MAX: usize = 16;
+/// Apps of one cluster.
+pub const APPS_MAX: usize = 256;
+/// Longest name of an app.
+pub const APP_NAME_BYTES_MAX: usize = 64;
+/// Kept releases of one app.
+pub const APP_RELEASES_MAX: usize = 64;
+/// Size of a release's manifest, which has the app's settings and the names of its types.
+pub const MANIFEST_BYTES_MAX: usize = 32 * 1024;
+/// Total size of the manifests of all apps, and of their types' names and methods.
+pub const APPS_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Compressed size of a release's source, and of its dependencies.
+pub const LAYER_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Unpacked size of a release's source, and of its dependencies. Each file counts in blocks of 4 KiB.
+pub const LAYER_UNPACKED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+/// An open deployment expires after this time without progress.
+pub const DEPLOYMENT_IDLE_MS_MAX: u64 = 10 * 60 * 1_000;
 
 /// Maximum number of messages that one request cancels.
 pub const CANCEL_MESSAGES_MAX: usize = 1_000;

@@ -192,6 +192,16 @@ bugs! {
     PermitsPerNode = "permits-per-node";
     /// A change of an agent leaves its mark, so that it expires too early.
     IdleMarkKept = "idle-mark-kept";
+    /// A staged release handles new messages before it is activated.
+    StagedReleaseRuns = "staged-release-runs";
+    /// A node that has not loaded the release of a turn runs the turn with another one.
+    OtherReleaseRuns = "other-release-runs";
+    /// The registration of a node replaces the descriptors of a deployed type.
+    RegistrationOverRelease = "registration-over-release";
+    /// A deployment retires a release that a waiting workflow needs.
+    NeededReleaseRetired = "needed-release-retired";
+    /// A layer is deleted with its first release, although a later one shares it.
+    SharedLayerDeleted = "shared-layer-deleted";
 }
 
 /// Whether this build supports planted bugs.

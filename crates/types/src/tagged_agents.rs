@@ -1,4 +1,4 @@
-//! The agents of consumer groups and of named limits.
+//! The agents of consumer groups, named limits and layers.
 //!
 //! A key is one of a few tags followed by a name, such as `{121}billing`. So all agents of such a type are in a few slots, and
 //! can be listed without scanning other agents.

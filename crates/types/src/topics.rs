@@ -50,7 +50,8 @@ pub const GROUP_TYPE: &str = "afdg.internal.v1.Group";
 /// Returns `true` for the agent types that every region node hosts. The catalog does not list them, and clients can't call
 /// them directly.
 pub fn is_system_type(agent_type: &str) -> bool {
-    [PARTITION_TYPE, GROUP_TYPE, crate::named_limits::LIMIT_TYPE].contains(&agent_type)
+    [PARTITION_TYPE, GROUP_TYPE, crate::named_limits::LIMIT_TYPE, crate::apps::LAYER_TYPE]
+        .contains(&agent_type)
 }
 
 /// Checks that a cluster with this format version can store topics and consumer groups.

@@ -17,6 +17,7 @@ import {
   errorNotice,
   figures,
   jsonBlock,
+  link,
   muted,
   notice,
   sender,
@@ -66,13 +67,14 @@ function notFound(error) {
 }
 
 function summary(found) {
-  const { message, caller, started_ms } = found;
+  const { message, caller, started_ms, app, release } = found;
   const isWaiting = UNFINISHED.includes(stateOf(message)) && (message.waits_for || message.due_ms !== "0");
   const facts = {
     Agent: message.agent ? agentLink(message.receiver || message.agent) : muted("no longer known"),
     Method: message.method || muted("no longer known"),
     ...(message.method && { [message.sent ? "Sent by" : "Called by"]: sender(message.sender) }),
     Caller: caller || muted("anonymous or unknown"),
+    ...(app && { Code: link(`release ${release} of ${app}`, "app", { app }) }),
     Started: started_ms === "0" ? muted("unknown") : timeOf(started_ms),
     "Failed attempts": count(message.attempts),
     Id: h("code", { class: "id" }, message.message_id),

@@ -37,8 +37,10 @@ async function typeTable() {
     {
       Type: ({ name }) => link(name, "type", { type: name }),
       Methods: ({ methods }) => methods.map(({ name }) => badge(name)),
-      Versions: ({ versions }) =>
+      Versions: ({ versions, app, release }) => [
         versions.map(({ number, nodes }) => detail(`${number} on ${nodes.join(", ")}`)),
+        release > 0 && detail(link(`release ${release} of ${app}`, "app", { app })),
+      ],
     },
   );
 }

@@ -198,7 +198,7 @@ impl AgentsAdmin {
         let agents = bounded("agents", request.agents, SAMPLED_AGENTS_DEFAULT, SAMPLED_AGENTS_MAX)?;
         let known = self.router.agent_type(&request.r#type, until).await?;
         let items = self.router.sample_items(&known.name, agents, until).await?;
-        let (workflows, workflows_too_large) = self.router.sample_workflows(&known.name, until).await?;
+        let (workflows, workflows_too_large) = self.router.sample_workflows(&known.name, None, until).await?;
         Ok(InspectTypeResponse {
             workflows,
             workflows_too_large,

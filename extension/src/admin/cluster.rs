@@ -143,7 +143,9 @@ fn page_of(mut types: Vec<AgentType>, last: &str) -> ListTypesResponse {
 
 /// Adds the versions that nodes host to the description of a type.
 pub(crate) fn with_versions(agent_type: AgentType, routes: &Routes) -> AgentType {
-    AgentType { versions: routes.versions_of(&agent_type.name), ..agent_type }
+    let app = routes.apps.owner_of(&agent_type.name).unwrap_or_default().to_owned();
+    let release = routes.apps.current_with(&agent_type.name).map_or(0, |release| release.number);
+    AgentType { versions: routes.versions_of(&agent_type.name), app, release, ..agent_type }
 }
 
 /// Implements the service. A request that changes something gets the verified identity of the caller as its actor.

@@ -96,6 +96,7 @@ pub(super) async fn save(
             r#type: String::new(),
             bytes_max: MESSAGE_BYTES_MAX as u32,
             slots: slots_to_wire(&slots),
+            version: None,
         };
         async move { node.save_messages(ask, time).await }
     };

@@ -6,11 +6,14 @@ use crate::{
 };
 use afdg_proto::pb::admin::{ListLogLinesRequest, ListLogLinesResponse, LogLine};
 use afdg_router::Router;
-use afdg_types::{CallError, NodeId, Reason, limits::LIST_MESSAGES_MAX};
-use futures::{StreamExt, stream::FuturesUnordered};
+use afdg_types::{CallError, GridError, NodeId, Reason, limits::LIST_MESSAGES_MAX};
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 const LIMIT_DEFAULT: u32 = 100;
+/// This many lines of the maximum size fit into a response.
+const FOLLOWED_MAX: u32 = 300;
 
 /// Merges the lines of the live nodes. An agent's lines stay on each node that has led its region.
 pub(super) async fn list(
@@ -19,17 +22,32 @@ pub(super) async fn list(
     until: Instant,
 ) -> Result<ListLogLinesResponse, CallError> {
     let limit = bounded("limit", request.limit, LIMIT_DEFAULT, LIST_MESSAGES_MAX)?;
-    let (routes, request) = (router.routes(), ListLogLinesRequest { limit, ..request });
+    let (routes, mut positions) = (router.routes(), parse_cursor(&request.after)?);
+    let is_following = !request.after.is_empty();
+    // The cursor passes all lines that a node returns, so none may be left out.
+    let of_node = if is_following {
+        (limit.min(FOLLOWED_MAX) / routes.nodes.len().max(1) as u32).max(1)
+    } else {
+        limit
+    };
+    positions.retain(|id, _| routes.nodes.contains_key(id));
     let (mut asked, mut all) = (FuturesUnordered::new(), ListLogLinesResponse::default());
     for (id, node) in &routes.nodes {
+        let after = if is_following { positions.get(id).unwrap_or(&0).to_string() } else { String::new() };
+        let request = ListLogLinesRequest { limit: of_node, after, ..request.clone() };
         match node.live {
-            true => asked.push(ask(router, *id, node.name.clone(), request.clone(), until)),
+            true => {
+                asked.push(ask(router, *id, request, until).map(|answer| (*id, node.name.clone(), answer)))
+            }
             false => all.silent_nodes.push(node.name.clone()),
         }
     }
-    while let Some((name, answer)) = asked.next().await {
+    while let Some((id, name, answer)) = asked.next().await {
         match answer {
-            Ok(found) => add(&mut all.lines, found.lines, limit as usize),
+            Ok(found) => {
+                positions.extend(found.cursor.parse().map(|position| (id, position)));
+                add(&mut all.lines, found.lines, if is_following { usize::MAX } else { limit as usize });
+            }
             // The nodes check the filters.
             Err(CallError::Grid(error)) if error.reason == Reason::RequestMalformed => {
                 return Err(error.into());
@@ -38,22 +56,31 @@ pub(super) async fn list(
         }
     }
     all.silent_nodes.sort_unstable();
+    all.cursor =
+        Vec::from_iter(positions.iter().map(|(id, position)| format!("{}:{position}", id.0))).join(",");
     Ok(all)
+}
+
+/// A cursor has the position in each node's log.
+fn parse_cursor(cursor: &str) -> Result<BTreeMap<NodeId, u64>, GridError> {
+    let parse = |part: &str| {
+        part.split_once(':')
+            .and_then(|(id, position)| Some((NodeId(id.parse().ok()?), position.parse().ok()?)))
+    };
+    let positions: Option<_> = cursor.split_terminator(',').map(parse).collect();
+    positions.ok_or_else(|| GridError::malformed("after", "it is no cursor that this service has given out"))
 }
 
 async fn ask(
     router: &Router,
     node: NodeId,
-    name: String,
     request: ListLogLinesRequest,
     until: Instant,
-) -> (String, Result<ListLogLinesResponse, CallError>) {
-    let timeout = region_deadline(until).saturating_duration_since(Instant::now());
-    let answer = match router.node(node) {
-        Ok(client) => client.list_log_lines(request, timeout).await,
-        Err(error) => Err(error.into()),
-    };
-    (name, answer)
+) -> Result<ListLogLinesResponse, CallError> {
+    router
+        .node(node)?
+        .list_log_lines(request, region_deadline(until).saturating_duration_since(Instant::now()))
+        .await
 }
 
 /// Adds the lines of a node, and keeps the newest ones that fit into a response, oldest first.

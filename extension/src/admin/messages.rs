@@ -12,6 +12,7 @@ use crate::{
     },
     caller::Caller,
     grpc::{complete, headers::check_idempotency_key},
+    who::Who,
 };
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::{
@@ -34,7 +35,7 @@ use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_slots, change_at_slot_leader};
 use afdg_types::{
     AgentRef, CallError, Feature, GridError, MessageId, MessageIdKind, Reason, RegionId, SLOTS, Slot,
-    SlotSet, limits::LIST_MESSAGES_MAX, steps::PromiseId, topics::is_system_type,
+    SlotSet, apps::Apps, limits::LIST_MESSAGES_MAX, steps::PromiseId, topics::is_system_type,
 };
 use bytes::Bytes;
 use futures::StreamExt;
@@ -112,6 +113,7 @@ impl Messages for MessagesAdmin {
         let mut response = self.describe(&caller, request.into_inner(), until).await.map_err(to_status)?;
         let senders = response.message.iter_mut().map(|message| &mut message.sender);
         name_partitions(&self.router.routes().topics, senders);
+        name_release(&self.router.routes().apps, &mut response);
         if !caller.access.may_observe(&caller.who) {
             redact::description(&mut response, |name| may_see(&caller, name));
         }
@@ -132,6 +134,15 @@ impl Messages for MessagesAdmin {
         request: Request<ListLogLinesRequest>,
     ) -> Result<Response<ListLogLinesResponse>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
+        let (who, access) = (Who::of_request(request.extensions()), &self.caller.access);
+        let allowed = match request.get_ref() {
+            // Otherwise, the error for an unknown type would tell which ones exist.
+            ListLogLinesRequest { app, r#type, .. } if !app.is_empty() && r#type.is_empty() => {
+                access.check_know_app(&who, app)
+            }
+            _ => access.check_observe(&who),
+        };
+        allowed.map_err(|error| to_status(error.into()))?;
         self.check_type(&request.get_ref().r#type, until).await.map_err(to_status)?;
         log_lines::list(&self.router, request.into_inner(), until).await.map(Response::new).map_err(to_status)
     }
@@ -351,6 +362,16 @@ impl MessagesAdmin {
         }
         Ok(())
     }
+}
+
+/// Adds the app if the version that a node has reported is a kept release, and otherwise removes that number.
+fn name_release(apps: &Apps, found: &mut DescribeMessageResponse) {
+    let agent_type =
+        found.message.as_ref().and_then(|message| message.agent.split('/').next()).unwrap_or_default();
+    let release =
+        apps.owner_of(agent_type).and_then(|app| apps.by_name.get(app)?.releases.get(&found.release));
+    (found.app, found.release) =
+        release.map(|release| (release.app.clone(), release.number)).unwrap_or_default();
 }
 
 /// Asks the agent's region for a message, or all regions. Fails if none has found it and one has not answered.

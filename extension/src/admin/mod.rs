@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod agents;
+pub(crate) mod apps;
 pub(crate) mod backups;
 pub(crate) mod blocked_agents;
 mod bulk_calls;

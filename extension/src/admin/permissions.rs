@@ -1,6 +1,6 @@
 //! The permission that each method of the administration API needs.
 
-use Permission::{Administer, Filtered, Observe};
+use Permission::{Administer, Deploy, Filtered, Observe};
 
 /// The permission that a method requires, if the cluster has access rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,6 +9,8 @@ pub(crate) enum Permission {
     Filtered,
     /// The permission to observe the cluster. The method changes nothing.
     Observe,
+    /// The permission to deploy the app that the request names. The handler checks it.
+    Deploy,
     /// The permission to administer the cluster.
     Administer,
 }
@@ -58,7 +60,7 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("SaveMessage", Observe),
         ("CompletePromise", Administer),
         ("RetryMessage", Administer),
-        ("ListLogLines", Observe),
+        ("ListLogLines", Filtered),
         ("GetSeries", Observe),
     ]),
     ("afdg.admin.v1.DeadLetters", &[
@@ -109,6 +111,16 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("DescribeLimit", Observe),
         ("SetLimit", Administer),
         ("DeleteLimit", Administer),
+    ]),
+    ("afdg.admin.v1.Apps", &[
+        ("ListApps", Filtered),
+        ("DescribeApp", Filtered),
+        ("GetPlatform", Deploy),
+        ("OpenDeployment", Deploy),
+        ("UploadPiece", Deploy),
+        ("AdvanceDeployment", Deploy),
+        ("RetireRelease", Deploy),
+        ("RemoveApp", Deploy),
     ]),
     ("afdg.admin.v1.Data", &[
         ("ReadAgents", Filtered),

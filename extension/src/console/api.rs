@@ -12,12 +12,15 @@ use tonic::{Code, Status, body::Body};
 use tower::Service;
 
 /// The methods that the page uses besides the reads of the administration API. A defect in the page can't reach any others.
-const OTHER_METHODS: [&str; 9] = [
+const OTHER_METHODS: [&str; 12] = [
     "afdg.v1.Grid.Call",
     "afdg.v1.Grid.Send",
     "afdg.v1.Grid.Complete",
     "afdg.v1.Topics.Read",
     "afdg.admin.v1.Agents.CancelMessages",
+    "afdg.admin.v1.Apps.AdvanceDeployment",
+    "afdg.admin.v1.Apps.OpenDeployment",
+    "afdg.admin.v1.Apps.RetireRelease",
     "afdg.admin.v1.DeadLetters.SettleDeadLetters",
     "afdg.admin.v1.Messages.CompletePromise",
     "afdg.admin.v1.Messages.RetryMessage",
@@ -33,7 +36,7 @@ static POOLS: LazyLock<Vec<DescriptorPool>> = LazyLock::new(|| {
 
 /// Returns a method if the console offers it.
 pub(super) fn find_method(service: &str, name: &str) -> Option<MethodDescriptor> {
-    let is_read = Permission::of(service, name) != Permission::Administer;
+    let is_read = matches!(Permission::of(service, name), Permission::Filtered | Permission::Observe);
     let service = POOLS.iter().find_map(|pool| pool.get_service_by_name(service))?;
     let method = service.methods().find(|method| method.name() == name)?;
     let is_offered = is_read || OTHER_METHODS.contains(&method.full_name());

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = embed![
     "/messages.js",
     "/pages/activity.js",
     "/pages/agent.js",
+    "/pages/apps.js",
     "/pages/audit.js",
     "/pages/dead-letters.js",
     "/pages/groups.js",

@@ -4,8 +4,8 @@
 use crate::{
     access::{Access, Who},
     admin::{
-        agents::AgentsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin, data::DataService,
-        dead_letters::DeadLettersAdmin, indexes::IndexesService, limits::LimitsAdmin,
+        agents::AgentsAdmin, apps::AppsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin,
+        data::DataService, dead_letters::DeadLettersAdmin, indexes::IndexesService, limits::LimitsAdmin,
         messages::MessagesAdmin, schedules::SchedulesAdmin,
     },
     caller::Caller,
@@ -31,11 +31,11 @@ use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
     pb::{
         admin::{
-            agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
-            data_server::DataServer, dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
-            indexes_server::IndexesServer, limits_server::LimitsServer, messages_server::MessagesServer,
-            schedules_server::SchedulesServer, subscriptions_server::SubscriptionsServer,
-            topics_server::TopicsServer as TopicsAdminServer,
+            agents_server::AgentsServer, apps_server::AppsServer, backups_server::BackupsServer,
+            cluster_server::ClusterServer, data_server::DataServer, dead_letters_server::DeadLettersServer,
+            groups_server::GroupsServer, indexes_server::IndexesServer, limits_server::LimitsServer,
+            messages_server::MessagesServer, schedules_server::SchedulesServer,
+            subscriptions_server::SubscriptionsServer, topics_server::TopicsServer as TopicsAdminServer,
         },
         v1::{grid_server::GridServer, topics_server::TopicsServer},
     },
@@ -112,6 +112,7 @@ struct MainServices {
     topics: TopicsServer<TopicsService>,
     cluster: ClusterServer<ClusterAdmin>,
     agents: AgentsServer<AgentsAdmin>,
+    apps: AppsServer<AppsAdmin>,
     dead_letters: DeadLettersServer<DeadLettersAdmin>,
     groups: GroupsServer<GroupsAdmin>,
     messages: MessagesServer<MessagesAdmin>,
@@ -149,6 +150,11 @@ impl Gateway {
             router: router.clone(),
             caller: caller.clone(),
         };
+        let apps = AppsAdmin {
+            catalog: cluster.catalog.clone(),
+            router: router.clone(),
+            access: Arc::clone(&access),
+        };
         let backups = BackupsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let subscriptions = SubscriptionsService::new(router.clone(), topics.directory.clone());
         let indexes = IndexesService::new(cluster.catalog.clone(), router.clone());
@@ -160,6 +166,7 @@ impl Gateway {
             grid: built_in!(GridServer::new(grid), ENVELOPED_BYTES_MAX),
             cluster: built_in!(ClusterServer::new(cluster), ENVELOPED_BYTES_MAX),
             agents: built_in!(AgentsServer::new(agents), ENVELOPED_BYTES_MAX),
+            apps: built_in!(AppsServer::new(apps), ENVELOPED_BYTES_MAX),
             dead_letters: built_in!(DeadLettersServer::new(letters), ENVELOPED_BYTES_MAX),
             groups: built_in!(GroupsServer::new(groups), ENVELOPED_BYTES_MAX),
             messages: built_in!(MessagesServer::new(messages), ENVELOPED_BYTES_MAX),
@@ -341,6 +348,7 @@ impl MainServices {
             "afdg.v1.Topics" => self.topics.clone().call(request).and_then(Unread::encode).boxed(),
             "afdg.admin.v1.Cluster" => self.cluster.clone().call(request),
             "afdg.admin.v1.Agents" => self.agents.clone().call(request),
+            "afdg.admin.v1.Apps" => self.apps.clone().call(request),
             "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),
             "afdg.admin.v1.Groups" => self.groups.clone().call(request),
             "afdg.admin.v1.Messages" => self.messages.clone().call(request),

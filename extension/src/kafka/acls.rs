@@ -71,7 +71,7 @@ fn grants(permission: &Permission) -> Vec<(i8, &str, i8)> {
         Permission::Publish(topics) => vec![(TOPIC, topics, WRITE)],
         Permission::Read(topics) => vec![(TOPIC, topics, READ)],
         Permission::Join(groups) => vec![(GROUP, groups, READ)],
-        Permission::Call { .. } | Permission::CallOwn { .. } => Vec::new(),
+        Permission::Call { .. } | Permission::CallOwn { .. } | Permission::Deploy(_) => Vec::new(),
     }
 }
 

@@ -115,6 +115,16 @@ fn number(variable: &str, text: &str, range: RangeInclusive<u64>) -> Result<u64,
     })
 }
 
+/// Returns the time for which a worker may be silent on a node that has no files of its own.
+pub(super) fn default_hang() -> Result<Duration, SettingsError> {
+    match std::env::var(environment::WORKER_HANG_MS) {
+        Ok(text) if !text.is_empty() => {
+            number(environment::WORKER_HANG_MS, &text, HANG_MS).map(Duration::from_millis)
+        }
+        _ => Ok(WorkerOptions::new(Vec::new()).hang),
+    }
+}
+
 fn refuse_without_files(flag: &str, is_given: bool) -> Result<(), SettingsError> {
     if !is_given {
         return Ok(());

@@ -10,21 +10,24 @@ use afdg_proto::{
         ReadSnapshotResponse, RetryMessageResponse,
     },
     pb::internal::{
-        AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
-        CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
-        FindHiddenValuesRequest, FindHiddenValuesResponse, FindMessageRequest, FindMessageResponse,
-        Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
-        GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest, ListMessagesRequest,
-        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest,
-        ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest,
-        ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse,
-        RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest,
-        SaveMessagesResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
-        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        AcceptRecordsRequest, AcceptRecordsResponse, AdmitReleaseRequest, AdmitReleaseResponse,
+        AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
+        CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
+        CheckReleaseRequest, CheckReleaseResponse, CountWaitingRequest, CountWaitingResponse,
+        DescribeMessageRequest, DescribeMessageResponse, FindHiddenValuesRequest, FindHiddenValuesResponse,
+        FindMessageRequest, FindMessageResponse, Forwarded, GetActivityRequest, GetAppsRequest,
+        GetAppsResponse, GetProgressRequest, GetProgressResponse, GetReleasesRequest, GetReleasesResponse,
+        GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
+        ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
+        ListDeadLettersResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse,
+        ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
+        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, ReadAgentDataRequest,
+        ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
+        ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
+        RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
+        SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterStart, SearchAgentsRequest,
+        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+        TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -194,6 +197,16 @@ requests! {
     list_log_lines(ListLogLinesRequest) -> ListLogLinesResponse;
     /// Returns one region's turns of the last minutes. The node must lead the region.
     get_series(GetSeriesRequest) -> GetSeriesResponse;
+    /// Returns the node's platform, or asks whether it would run a new release.
+    admit_release(AdmitReleaseRequest) -> AdmitReleaseResponse;
+    /// Returns the states of an app's releases on the node.
+    get_releases(GetReleasesRequest) -> GetReleasesResponse;
+    /// Checks a release against the grid. The release must run on the node.
+    check_release(CheckReleaseRequest) -> CheckReleaseResponse;
+    /// Counts the messages that each version of some types has begun. The node must lead the region.
+    count_waiting(CountWaitingRequest) -> CountWaitingResponse;
+    /// Returns the apps that the node follows, if they are newer than a revision.
+    get_apps(GetAppsRequest) -> GetAppsResponse;
 }
 
 impl RegionClient {

@@ -5,22 +5,24 @@ use afdg_proto::pb::admin::{
     ReadSnapshotResponse, RetryMessageResponse,
 };
 use afdg_proto::pb::internal::{
-    AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
-    CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-    ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
-    FindHiddenValuesRequest, FindHiddenValuesResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-    Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
-    GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-    ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest, ListMessagesRequest,
-    ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
-    ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
-    ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
-    RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest,
-    SaveMessagesResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
-    SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-    TransferLeaderResponse, outcome,
+    AcceptRecordsRequest, AcceptRecordsResponse, AdmitReleaseRequest, AdmitReleaseResponse,
+    AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
+    CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
+    CheckReleaseRequest, CheckReleaseResponse, CountWaitingRequest, CountWaitingResponse,
+    DescribeMessageRequest, DescribeMessageResponse, FindHiddenValuesRequest, FindHiddenValuesResponse,
+    FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, GetActivityRequest, GetAppsRequest,
+    GetAppsResponse, GetProgressRequest, GetProgressResponse, GetReleasesRequest, GetReleasesResponse,
+    GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
+    ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
+    ListDeadLettersResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest,
+    ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse,
+    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, ReadAgentDataRequest,
+    ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
+    ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
+    RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
+    SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterRequest, ScatterResponse,
+    ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -388,6 +390,38 @@ impl RegionNode for Service {
     }
 
     async fn get_series(&self, _: Request<GetSeriesRequest>) -> Result<Response<GetSeriesResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn admit_release(
+        &self,
+        _: Request<AdmitReleaseRequest>,
+    ) -> Result<Response<AdmitReleaseResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn get_releases(
+        &self,
+        _: Request<GetReleasesRequest>,
+    ) -> Result<Response<GetReleasesResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn check_release(
+        &self,
+        _: Request<CheckReleaseRequest>,
+    ) -> Result<Response<CheckReleaseResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn count_waiting(
+        &self,
+        _: Request<CountWaitingRequest>,
+    ) -> Result<Response<CountWaitingResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn get_apps(&self, _: Request<GetAppsRequest>) -> Result<Response<GetAppsResponse>, Status> {
         Err(Status::unimplemented("like a node of an older version"))
     }
 

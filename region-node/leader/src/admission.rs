@@ -51,6 +51,7 @@ use crate::{
 use afdg_types::{
     AgentRef, ClusterSettings, Feature, GridError, MessageId, MessageIdKind, MessageKind, NodeId, Reason,
     RegionId, Slot,
+    apps::LAYER_TYPE,
     limits::{self, LimitScale},
     named_limits::LIMIT_TYPE,
     planted::{Bug, planted},
@@ -82,7 +83,7 @@ impl Admission {
         Self { region, node, program, cluster, scale, condition, retained_ms: None, forgotten_until_ms }
     }
 
-    pub fn program(&self) -> &Program {
+    pub fn program(&self) -> &Arc<Program> {
         &self.program
     }
 
@@ -155,6 +156,9 @@ impl Admission {
     }
 
     pub fn set_cluster(&mut self, cluster: Cluster) {
+        if cluster.apps.revision != self.cluster.apps.revision {
+            self.program = Arc::new(self.program.with_apps(&cluster.apps));
+        }
         self.program = Arc::new(self.program.with_current(&cluster.versions));
         self.scale = cluster.limit_scale();
         self.cluster = cluster;
@@ -226,6 +230,10 @@ impl Admission {
         let (is_nested, send) = (waiting > 0, arrival.send.as_ref());
         // Waiting actions can use up any budget or hold up a handover, and only these messages let them go on. A node sends one at a time per limit.
         if agent_type == LIMIT_TYPE && !is_nested && send.is_none() {
+            return Ok(());
+        }
+        // So can turns that wait for their code. A node reads one piece at a time for each release.
+        if agent_type == LAYER_TYPE && self.is_read(arrival) {
             return Ok(());
         }
         if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {

@@ -6,6 +6,7 @@ use crate::{
     lane::LaneKey,
     overlay::{Overlay, TurnNumber},
     pace::RunningHandlers,
+    program::Program,
     review::Review,
 };
 use afdg_agent::host::Turn;
@@ -132,6 +133,8 @@ pub struct StartTurn {
     pub age_from_ms: u64,
     /// Another version of the agent type has begun the turn.
     pub lacks_version: bool,
+    /// The types as the leader sees them.
+    pub program: Arc<Program>,
     /// The agent's uncommitted rows.
     pub overlay: Overlay,
     pub turn_ms_max: u64,

@@ -22,6 +22,7 @@ use afdg_types::{
     AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, TraceContext,
     TypeLimits,
     access::AccessRules,
+    apps::Apps,
     definitions::Definitions,
     holds::Holds,
     shift::Ownership,
@@ -299,6 +300,8 @@ pub enum RunFailure {
     },
     /// A call of the handler can't get the response that it would get in any other run.
     Stopped(GridError),
+    /// The turn's release does not run on this node. That is no result: the turn has to begin again.
+    NoCode(GridError),
 }
 
 /// A call for whose response a turn waits.
@@ -450,6 +453,7 @@ pub struct Cluster {
     pub topics: Arc<Topics>,
     pub definitions: Arc<Definitions>,
     pub holds: Arc<Holds>,
+    pub apps: Arc<Apps>,
     /// Once there are rules, each caller gets only a share of the limits.
     pub rules: Arc<AccessRules>,
 }

@@ -86,5 +86,5 @@ pub use outbox::{UndeliveredSend, maybe_accepted};
 pub use overlay::{Overlay, TurnNumber};
 pub use pace::{QueuedHandler, RunningHandler, RunningHandlers};
 pub use partitions::requested_partition;
-pub use program::Program;
+pub use program::{Program, outline_of};
 pub use review::{Review, Reviewed};

@@ -1,8 +1,9 @@
-//! The agent types that this node's program hosts, and the rules for call chains.
+//! The agent types that this node's program hosts or that apps have deployed, and the rules for call chains.
 
 use afdg_agent::host::{Reentrancy, SendRetry, TypeDescription};
 use afdg_types::{
     AgentRef, GridError, Reason,
+    apps::{App, Apps, Outline},
     http::{REQUEST_MESSAGE, method_of_route},
     is_built_in,
     limits::CALL_CHAIN_AGENTS_MAX,
@@ -11,6 +12,7 @@ use afdg_types::{
 use foldhash::HashMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter::repeat,
     sync::Arc,
 };
 
@@ -19,8 +21,22 @@ use std::{
 pub struct Program {
     /// The version of each type that handles new messages.
     types: HashMap<String, Arc<HostedType>>,
-    /// All versions of each type, oldest first.
+    /// All versions of each type in the node's own program, oldest first.
     versions: Arc<HashMap<String, Vec<Arc<HostedType>>>>,
+    /// The types of all releases, whether or not this node has loaded them.
+    deployed: Arc<HashMap<String, DeployedType>>,
+}
+
+#[derive(Debug, Default)]
+struct DeployedType {
+    /// `None` if the app's current release lacks the type.
+    current: Option<Arc<HostedType>>,
+    /// The kept releases with the type.
+    numbers: BTreeSet<u32>,
+    /// See [`App::last_number`].
+    last_number: u32,
+    /// Other servers may already have activated the release of an open deployment.
+    is_staged: bool,
 }
 
 #[derive(Debug)]
@@ -33,40 +49,110 @@ struct HostedType {
     reentrancy: Reentrancy,
 }
 
+impl HostedType {
+    fn new(version: u32, outline: &Outline) -> Self {
+        let send_retry = SendRetry {
+            attempts_max: outline.send_attempts_max,
+            pause_ms_min: outline.send_pause_ms_min,
+            pause_ms_max: outline.send_pause_ms_max,
+        };
+        Self {
+            version,
+            methods: outline.methods.clone().into_iter().collect(),
+            http_methods: outline.http_methods.clone(),
+            send_retry,
+            reentrancy: if outline.is_reentrant { Reentrancy::CallChain } else { Reentrancy::None },
+        }
+    }
+}
+
+/// Returns the part of a type's description that a leader needs.
+pub fn outline_of(description: &TypeDescription) -> Outline {
+    let TypeDescription { methods, send_retry, reentrancy, .. } = description;
+    let http_methods = methods.iter().filter(|method| method.request == REQUEST_MESSAGE);
+    Outline {
+        methods: methods.iter().map(|method| (method.name.clone(), method.read_only)).collect(),
+        http_methods: http_methods.map(|method| method.name.clone()).collect(),
+        is_reentrant: *reentrancy == Reentrancy::CallChain,
+        send_attempts_max: send_retry.attempts_max,
+        send_pause_ms_min: send_retry.pause_ms_min,
+        send_pause_ms_max: send_retry.pause_ms_max,
+    }
+}
+
 impl Program {
     /// Creates a program in which the newest version of each type handles new messages.
     pub fn new(types: &[TypeDescription]) -> Self {
         let mut versions: HashMap<String, Vec<_>> = HashMap::default();
         for description in types {
-            let methods = description.methods.iter().map(|method| (method.name.clone(), method.read_only));
-            let methods = methods.collect();
-            let http_methods = description.methods.iter().filter(|method| method.request == REQUEST_MESSAGE);
-            let http_methods = http_methods.map(|method| method.name.clone()).collect();
-            let &TypeDescription { version, send_retry, reentrancy, .. } = description;
             let hosted = versions.entry(description.name.clone()).or_default();
-            hosted.push(Arc::new(HostedType { version, methods, http_methods, send_retry, reentrancy }));
+            hosted.push(Arc::new(HostedType::new(description.version, &outline_of(description))));
             hosted.sort_by_key(|hosted| hosted.version);
         }
-        Self { types: HashMap::default(), versions: Arc::new(versions) }.with_current(&BTreeMap::new())
+        Self { versions: Arc::new(versions), ..Self::default() }.with_current(&BTreeMap::new())
+    }
+
+    /// Returns the program with the types of these apps, in place of those of earlier ones.
+    pub fn with_apps(&self, apps: &Apps) -> Self {
+        let mut deployed: HashMap<String, DeployedType> = HashMap::default();
+        for app in apps.by_name.values() {
+            for name in app.deployment.iter().flat_map(|open| &open.release.types) {
+                // Until the app owns the type, another one may.
+                let staged = DeployedType { last_number: app.last_number, ..DeployedType::default() };
+                deployed.entry(name.clone()).or_insert(staged).is_staged = true;
+            }
+        }
+        for app in apps.by_name.values() {
+            for (name, number) in
+                app.releases.values().flat_map(|kept| kept.types.iter().zip(repeat(kept.number)))
+            {
+                let known = deployed.entry(name.clone()).or_default();
+                known.numbers.insert(number);
+                known.last_number = app.last_number;
+            }
+            for (name, outline) in &app.types {
+                let current = current_number(app).map(|number| Arc::new(HostedType::new(number, outline)));
+                deployed.entry(name.clone()).or_default().current = current;
+            }
+        }
+        Self { deployed: Arc::new(deployed), ..self.clone() }.with_current(&BTreeMap::new())
     }
 
     /// Returns the program in which the versions `current` handle new messages. Where it lacks one of them, it uses the
-    /// next older version, or else its oldest one.
+    /// next older version, or else its oldest one. The current release of an app takes precedence.
     pub fn with_current(&self, current: &BTreeMap<String, u32>) -> Self {
-        let types = self.versions.iter().filter_map(|(name, hosted)| {
+        let own = self.versions.iter().filter_map(|(name, hosted)| {
             let wanted = current.get(name).copied().unwrap_or(u32::MAX);
             let closest = hosted.iter().rfind(|hosted| hosted.version <= wanted).or(hosted.first())?;
             Some((name.clone(), Arc::clone(closest)))
         });
-        Self { types: types.collect(), versions: Arc::clone(&self.versions) }
+        let deployed =
+            self.deployed.iter().filter_map(|(name, known)| Some((name.clone(), known.current.clone()?)));
+        let (versions, deployed_types) = (Arc::clone(&self.versions), Arc::clone(&self.deployed));
+        Self { types: own.chain(deployed).collect(), versions, deployed: deployed_types }
     }
 
-    /// Returns the version that runs a turn: `recorded` if the program has it, otherwise the current one. Returns `None`
-    /// if the program lacks the type.
+    /// Returns the version that runs a turn: `recorded` if the program or a release has it, otherwise the current one. Returns
+    /// `None` if the program lacks the type.
     pub fn version_for(&self, agent_type: &str, recorded: Option<u32>) -> Option<u32> {
-        let own = |version| self.versions.get(agent_type)?.iter().find(|hosted| hosted.version == version);
+        // A number above the last one proves that this node's routes are old, so the turn has to wait for newer ones.
+        let is_release = |version: u32| {
+            let deployed = self.deployed.get(agent_type);
+            deployed.is_some_and(|known| known.numbers.contains(&version) || version > known.last_number)
+        };
         let recorded = recorded.filter(|_| !planted(Bug::TurnOfWrongVersion));
-        recorded.and_then(own).or_else(|| self.types.get(agent_type)).map(|hosted| hosted.version)
+        let recorded = recorded.filter(|version| self.has_own(agent_type, *version) || is_release(*version));
+        recorded.or_else(|| self.types.get(agent_type).map(|hosted| hosted.version))
+    }
+
+    /// Returns `true` if a release has to run this version of the type, and not the node's own program.
+    pub fn needs_release(&self, agent_type: &str, version: u32) -> bool {
+        let deployed = self.deployed.get(agent_type);
+        deployed.is_some_and(|known| known.numbers.contains(&version) || !self.has_own(agent_type, version))
+    }
+
+    fn has_own(&self, agent_type: &str, version: u32) -> bool {
+        self.versions.get(agent_type).is_some_and(|own| own.iter().any(|hosted| hosted.version == version))
     }
 
     pub fn hosts(&self, agent_type: &str) -> bool {
@@ -82,6 +168,16 @@ impl Program {
         if is_built_in(method) {
             return Ok(false);
         }
+        self.find_method(agent_type, method).map_err(|error| match self.deployed.get(agent_type) {
+            Some(DeployedType { is_staged: true, .. }) => {
+                let text = format!("{}, but a release of the type is being activated", error.message);
+                GridError::new(Reason::NotReady, text)
+            }
+            _ => error,
+        })
+    }
+
+    fn find_method(&self, agent_type: &str, method: &str) -> Result<bool, GridError> {
         let Some(hosted) = self.types.get(agent_type) else {
             let text = format!("this node hosts no agent type {agent_type}");
             let error = GridError::new(Reason::UnknownType, text).with("resource_type", "agent type");
@@ -101,10 +197,11 @@ impl Program {
     }
 
     /// Returns `true` if agents of this type admit messages of their own call chain while a turn waits. The
-    /// newest version decides for all.
+    /// current release, or else the newest version, decides for all.
     pub fn is_reentrant(&self, agent_type: &str) -> bool {
-        let newest = self.versions.get(agent_type).and_then(|hosted| hosted.last());
-        newest.is_some_and(|hosted| hosted.reentrancy == Reentrancy::CallChain)
+        let current = self.deployed.get(agent_type).and_then(|known| known.current.as_ref());
+        let deciding = current.or_else(|| self.versions.get(agent_type)?.last());
+        deciding.is_some_and(|hosted| hosted.reentrancy == Reentrancy::CallChain)
     }
 
     /// Checks whether the last agent of `chain`, for which the others wait, may call `agent`.
@@ -131,6 +228,11 @@ impl Program {
         }
         Ok(())
     }
+}
+
+fn current_number(app: &App) -> Option<u32> {
+    let staged = app.deployment.as_ref().filter(|open| open.is_staged && planted(Bug::StagedReleaseRuns));
+    staged.map(|open| open.release.number).or(app.current)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use afdg_agent::host::Turn;
 use afdg_proto::pb::admin::{ListLogLinesRequest, ListLogLinesResponse, LogLine};
-use afdg_runtime::handler_log::{HandlerLine, HandlerLog, HandlerScope};
+use afdg_runtime::handler_log::{HandlerLine, HandlerLog, HandlerScope, Handling};
 use afdg_types::{AgentRef, GridError, MessageId, steps::Resumed};
 use std::{fmt::Display, str::FromStr};
 
@@ -22,12 +22,23 @@ pub fn lines(log: &HandlerLog, request: &ListLogLinesRequest) -> Result<ListLogL
         0 => LINES_DEFAULT,
         limit => LINES_MAX.min(limit as usize),
     };
-    let lines = log.last(limit, |line| {
-        (request.r#type.is_empty() || line.agent.agent_type() == request.r#type)
-            && agent.as_ref().is_none_or(|agent| line.agent == *agent)
-            && message_id.is_none_or(|id| line.message_id == id)
+    let (lines, position) = log.page(optional("after", &request.after)?, limit, |line| {
+        let is_of_app =
+            request.app.is_empty() || line.release.as_ref().is_some_and(|of| *of.app == request.app);
+        let Some(handling) = &line.handling else {
+            return is_of_app
+                && !request.app.is_empty()
+                && request.r#type.is_empty()
+                && agent.is_none()
+                && message_id.is_none();
+        };
+        is_of_app
+            && (request.r#type.is_empty() || handling.agent.agent_type() == request.r#type)
+            && agent.as_ref().is_none_or(|agent| handling.agent == *agent)
+            && message_id.is_none_or(|id| handling.message_id == id)
     });
-    Ok(ListLogLinesResponse { lines: lines.into_iter().map(encode).collect(), silent_nodes: Vec::new() })
+    let lines = lines.into_iter().map(encode).collect();
+    Ok(ListLogLinesResponse { lines, silent_nodes: Vec::new(), cursor: position.to_string() })
 }
 
 /// Parses a field of a request, unless it is empty.
@@ -39,14 +50,11 @@ fn optional<T: FromStr<Err: Display>>(field: &'static str, text: &str) -> Result
 }
 
 fn encode(line: HandlerLine) -> LogLine {
-    LogLine {
-        at_ms: line.at_ms,
-        level: line.level.as_str().to_ascii_lowercase(),
-        agent: line.agent.to_string(),
-        method: line.method,
-        message_id: line.message_id.to_string(),
-        text: line.text,
-    }
+    let of_turn = |of: Handling| (of.agent.to_string(), of.method, of.message_id.to_string());
+    let (agent, method, message_id) = line.handling.map(of_turn).unwrap_or_default();
+    let (app, release) = line.release.map(|of| (of.app.to_string(), of.number)).unwrap_or_default();
+    let level = line.level.as_str().to_ascii_lowercase();
+    LogLine { at_ms: line.at_ms, level, agent, method, message_id, text: line.text, app, release }
 }
 
 #[cfg(test)]
@@ -62,9 +70,12 @@ mod tests {
             log.push(HandlerLine {
                 at_ms,
                 level: tracing::Level::WARN,
-                agent: agent.parse().unwrap(),
-                method: "Book".to_owned(),
-                message_id: MessageId::from_router(at_ms, 0),
+                handling: Some(Handling {
+                    agent: agent.parse().unwrap(),
+                    method: "Book".to_owned(),
+                    message_id: MessageId::from_router(at_ms, 0),
+                }),
+                release: None,
                 text: String::new(),
             });
         }

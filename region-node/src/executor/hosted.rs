@@ -1,24 +1,42 @@
 //! The agent types of this node's program: what runs them, and their description for the catalog.
 
-use super::{broken_handlers::BrokenHandlers, system_types::WithSystemTypes};
-use crate::{executor::threads::HandlerThreads, server::declared::Declared};
+use super::{
+    broken_handlers::BrokenHandlers,
+    system_types::{WithSystemTypes, system_types},
+};
+use crate::{
+    apps::{
+        ReleaseLoader,
+        code::{Code, Runner, await_release},
+        slot::Loaded,
+    },
+    executor::threads::HandlerThreads,
+    server::declared::Declared,
+};
 use afdg_agent::host::{AgentHost, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
 use afdg_region_leader::Program;
 use afdg_runtime::{World, handler_log::HandlerLog};
 use afdg_schemas::Registry;
-use afdg_types::{HostedVersions, ProgramVersions, TypeLimits};
+use afdg_types::{GridError, HostedVersions, ProgramVersions, TypeLimits, apps::Apps};
 use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::watch;
 
-/// The agent types that a node runs: those of its program, and the system types. Cheap to clone.
+/// The agent types that a node runs: those of its program, the system types, and those of apps. Cheap to clone.
 #[derive(Clone)]
 pub struct Hosted {
+    /// Runs all types but those of apps.
     pub host: Arc<dyn AgentHost>,
-    /// The types as leaders see them.
+    /// The types of `host` as leaders see them.
     pub program: Arc<Program>,
     /// The versions that the node reports, which exclude the system types.
     pub versions: Arc<ProgramVersions>,
-    pub declared: Arc<Declared>,
+    /// The declarations of the node's own program.
+    pub own_declared: Arc<Declared>,
+    pub loader: Arc<dyn ReleaseLoader>,
+    /// The last apps of a peer that were newer than those of this node.
+    pub apps_of_peers: watch::Sender<Arc<Apps>>,
+    code: watch::Sender<Arc<Code>>,
     /// Decodes records for the declared subscriptions.
     pub registry: Arc<Registry>,
     pub handler_threads: HandlerThreads,
@@ -27,29 +45,81 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    pub fn new(host: Arc<dyn AgentHost>, declared: Declared, world: &World) -> Self {
+    pub fn new(
+        host: Arc<dyn AgentHost>,
+        declared: Declared,
+        loader: Arc<dyn ReleaseLoader>,
+        world: &World,
+    ) -> Self {
         let versions = Arc::new(versions(&host.types()));
         let declared = Arc::new(declared);
         // The node's settings and `afdg dev` have already refused an invalid URL.
         let registry =
             Arc::new(Registry::new(world.schema_registry.as_ref().and_then(|url| url.parse().ok())));
-        let host = Arc::new(WithSystemTypes::new(host, Arc::clone(&declared), Arc::clone(&registry)));
-        let types = host.types();
+        let types = [host.types(), system_types().types()].concat();
+        let program = Arc::new(Program::new(&types));
+        let code = Code::new(&program, Arc::default(), Arc::clone(&declared), BTreeMap::new());
+        let code = watch::Sender::new(Arc::new(code));
+        let host = Arc::new(WithSystemTypes::new(host, code.subscribe(), Arc::clone(&registry)));
         let names = types.iter().map(|hosted| hosted.name.as_str());
         let handler_threads =
             HandlerThreads::new(Arc::clone(&world.serving), Arc::clone(&world.threads), names);
         let handler_log = HandlerLog::new(Arc::clone(&world.clock));
-        let program = Arc::new(Program::new(&types));
         Self {
             host,
             program,
             versions,
-            declared,
+            own_declared: declared,
+            loader,
+            apps_of_peers: watch::Sender::default(),
+            code,
             registry,
             handler_threads,
             handler_log,
             broken_handlers: Arc::default(),
         }
+    }
+
+    /// Returns the types and releases of this moment.
+    pub fn code(&self) -> Arc<Code> {
+        Arc::clone(&self.code.borrow())
+    }
+
+    /// Returns a receiver of later changes of [`Self::code`].
+    pub fn watch_code(&self) -> watch::Receiver<Arc<Code>> {
+        self.code.subscribe()
+    }
+
+    pub fn set_code(&self, code: Code) {
+        self.code.send_replace(Arc::new(code));
+    }
+
+    /// Returns where a version of a type runs at this moment.
+    pub fn runner(&self, agent_type: &str, version: Option<u32>) -> Runner {
+        self.code.borrow().runner(agent_type, version)
+    }
+
+    /// Returns the release that runs a version of a type, or `None` for the node's own program. See [`await_release`].
+    pub async fn release_for(
+        &self,
+        (agent_type, version): (&str, Option<u32>),
+        outwaits_failure: bool,
+    ) -> Result<Option<Arc<Loaded>>, GridError> {
+        match self.runner(agent_type, version) {
+            Runner::Own => Ok(None),
+            Runner::Release(loaded) => Ok(Some(loaded)),
+            // Boxed, so that the future of each turn stays small.
+            Runner::Missing => {
+                Box::pin(await_release(self.watch_code(), (agent_type, version), outwaits_failure))
+                    .await
+                    .map(Some)
+            }
+        }
+    }
+
+    /// Returns the host of a result of [`Self::release_for`].
+    pub fn host_of(&self, release: Option<&Loaded>) -> Arc<dyn AgentHost> {
+        release.map_or_else(|| Arc::clone(&self.host), |loaded| Arc::clone(&loaded.host) as _)
     }
 }
 

@@ -23,7 +23,7 @@ use afdg_agent::{
     import::import_as_declared,
 };
 use afdg_region_leader::RunningHandler;
-use afdg_runtime::handler_log::HandlerLog;
+use afdg_runtime::handler_log::HandlerScope;
 use afdg_types::MessageKind;
 use futures::FutureExt;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
@@ -37,14 +37,14 @@ pub type RunResult = Result<TurnOutput, RunFailure>;
 /// handler runs. `limited` says whether the time limit holds: not while the handler waits for a recorded call.
 pub async fn run(
     threads: &HandlerThreads,
-    (host, watch, log): (Arc<dyn AgentHost>, Watch, &HandlerLog),
+    (host, watch, scope): (Arc<dyn AgentHost>, Watch, HandlerScope),
     turn: Turn,
     view: Arc<View>,
     limit_ms: u64,
     begins: impl FnOnce() -> RunningHandler + Send + 'static,
     limited: impl Fn() -> bool,
 ) -> RunResult {
-    let (agent, scope) = (turn.agent.clone(), handler_log::scope(log, &turn));
+    let agent = turn.agent.clone();
     // The future is dropped after a panic, and what it wrote with it: nothing half done is seen.
     let handler = Box::pin(async move {
         let running = begins();

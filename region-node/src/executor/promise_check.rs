@@ -13,7 +13,8 @@ const MESSAGE_CHARS_MAX: usize = 500;
 
 /// Returns the error for the sender of a value that the promise's handler could not decode.
 pub async fn check(hosted: &Hosted, check: CheckPromise) -> Result<(), GridError> {
-    check_on(Arc::clone(&hosted.host), hosted.handler_threads.clone(), check).await
+    let release = hosted.release_for((check.agent.agent_type(), check.version), false).await?;
+    check_on(hosted.host_of(release.as_deref()), hosted.handler_threads.clone(), check).await
 }
 
 async fn check_on(

@@ -1,6 +1,10 @@
 //! The [agent types that every node hosts](is_system_type) besides those of its program.
 
-use crate::{named_limits::limit_type, server::declared::Declared, topics::subscriptions::run_record_turn};
+use crate::{
+    apps::{code::Code, layer_agent::layer_type},
+    named_limits::limit_type,
+    topics::subscriptions::run_record_turn,
+};
 use afdg_agent::{
     AgentType, Context, NativeHost, async_trait,
     host::{
@@ -18,21 +22,32 @@ use afdg_types::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// Runs the turns of a program's types, including those of [`RECORD_METHOD`], and of the system types.
 pub struct WithSystemTypes {
     program: Arc<dyn AgentHost>,
-    declared: Arc<Declared>,
+    code: watch::Receiver<Arc<Code>>,
     registry: Arc<Registry>,
     system: NativeHost,
 }
 
 impl WithSystemTypes {
-    pub fn new(program: Arc<dyn AgentHost>, declared: Arc<Declared>, registry: Arc<Registry>) -> Self {
-        let system =
-            NativeHost::new().with(partition_type()).with(afdg_groups::group_type()).with(limit_type());
-        Self { program, declared, registry, system }
+    pub fn new(
+        program: Arc<dyn AgentHost>,
+        code: watch::Receiver<Arc<Code>>,
+        registry: Arc<Registry>,
+    ) -> Self {
+        Self { program, code, registry, system: system_types() }
     }
+}
+
+pub fn system_types() -> NativeHost {
+    NativeHost::new()
+        .with(partition_type())
+        .with(afdg_groups::group_type())
+        .with(limit_type())
+        .with(layer_type())
 }
 
 #[async_trait]
@@ -50,8 +65,9 @@ impl AgentHost for WithSystemTypes {
         if is_system_type(turn.agent.agent_type()) {
             self.system.run(turn, view)
         } else if turn.method == RECORD_METHOD {
+            let declared = Arc::clone(&self.code.borrow().declared);
             Box::pin(async move {
-                run_record_turn(&self.declared, &self.registry, turn.agent.agent_type(), turn.request).await
+                run_record_turn(&declared, &self.registry, turn.agent.agent_type(), turn.request).await
             })
         } else {
             self.program.run(turn, view)

@@ -1,6 +1,7 @@
 use super::*;
 use crate::executor::testing::{agent, view};
 use afdg_agent::host::{TurnBounds, TurnView, TypeDescription};
+use afdg_runtime::handler_log::HandlerLog;
 use afdg_types::{MessageId, Origin, limits::TURN_MS_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -83,15 +84,15 @@ fn begin() -> RunningHandler {
     afdg_region_leader::RunningHandlers::default().start()
 }
 
-fn log() -> HandlerLog {
-    HandlerLog::new(Arc::new(afdg_runtime::SystemClock))
+fn scope() -> HandlerScope {
+    handler_log::scope(&HandlerLog::new(Arc::new(afdg_runtime::SystemClock)), &turn(0))
 }
 
 async fn panicked(method: &str) -> String {
     let host = Arc::new(Host::default());
     let ended = Arc::clone(&host.ended);
     let failure =
-        run(&threads(), (host, Watch::default(), &log()), turn(method), view(), TURN_MS_MAX, begin, || true)
+        run(&threads(), (host, Watch::default(), scope()), turn(method), view(), TURN_MS_MAX, begin, || true)
             .await
             .unwrap_err();
     assert!(ended.load(Ordering::Relaxed), "nothing of the turn is left");
@@ -110,7 +111,7 @@ async fn a_panic_ends_its_turn_only() {
     assert!(
         run(
             &threads(),
-            (Arc::new(Host::default()), Watch::default(), &log()),
+            (Arc::new(Host::default()), Watch::default(), scope()),
             turn(0),
             view(),
             TURN_MS_MAX,
@@ -126,7 +127,7 @@ async fn a_panic_ends_its_turn_only() {
 async fn a_failure_of_the_host_is_passed_on() {
     let failure = run(
         &threads(),
-        (Arc::new(Host::default()), Watch::default(), &log()),
+        (Arc::new(Host::default()), Watch::default(), scope()),
         turn("fail"),
         view(),
         TURN_MS_MAX,
@@ -144,7 +145,7 @@ async fn run_for(ms: u64, limited: impl Fn() -> bool) -> (Option<RunFailure>, u6
     let ended = Arc::clone(&host.ended);
     let start = Instant::now();
     let failure =
-        run(&threads(), (host, Watch::default(), &log()), turn(ms), view(), TURN_MS_MAX, begin, limited)
+        run(&threads(), (host, Watch::default(), scope()), turn(ms), view(), TURN_MS_MAX, begin, limited)
             .await
             .map(drop)
             .err();

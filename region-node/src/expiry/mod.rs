@@ -3,7 +3,7 @@
 mod scan;
 mod sweeps;
 
-pub use sweeps::sweep_type;
+pub use sweeps::sweep_all;
 
 use crate::executor::view::View;
 use afdg_agent::{

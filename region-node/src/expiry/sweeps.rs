@@ -2,6 +2,7 @@
 
 use super::scan::{self, Page};
 use crate::{
+    apps::code::Code,
     region::{NodeContext, RegionHandle, RetentionTime, regions::Regions},
     store::{owned::Owned, unreadable},
 };
@@ -32,8 +33,25 @@ struct Sweep {
     due: Instant,
 }
 
+/// Sweeps all types whose agents expire, as the node's program and the current releases declare. Never returns.
+pub async fn sweep_all(regions: Regions, here: NodeContext) {
+    let expiring =
+        |code: &Code| Vec::from_iter(code.declared.expiring().map(|(name, ms)| (name.to_owned(), ms)));
+    let mut codes = here.hosted.watch_code();
+    loop {
+        let types = expiring(&codes.borrow_and_update());
+        let sweeps =
+            types.iter().map(|(name, ms)| sweep_type(regions.clone(), here.clone(), name.clone(), *ms));
+        tokio::select! {
+            biased;
+            _ = async { codes.wait_for(|code| expiring(code) != types).await.map(drop) } => {}
+            _ = join_all(sweeps), if !types.is_empty() => {}
+        }
+    }
+}
+
 /// Marks and deletes the type's agents. Never returns.
-pub async fn sweep_type(regions: Regions, here: NodeContext, agent_type: String, expire_after_ms: u64) {
+async fn sweep_type(regions: Regions, here: NodeContext, agent_type: String, expire_after_ms: u64) {
     let mut routes = here.routes.clone();
     let _ = routes.wait_for(|routes| routes.cluster_id.is_some()).await;
     if !routes.borrow().has(Feature::Expiry) {

@@ -5,5 +5,7 @@ mod command_line;
 mod run;
 mod settings;
 
-pub use run::{HostWatch, begin, check_types, run, serve, serve_watched, try_run};
+pub use run::{
+    HostWatch, begin, begin_as_asked, check_types, run, serve, serve_watched, serve_with_apps, try_run,
+};
 pub use settings::{File, resolve};

@@ -3,6 +3,7 @@
 use super::{command_line::config_file, resolve};
 use crate::{
     RegionNodeConfig, RegionNodeServer,
+    apps::{NoLoader, ReleaseLoader},
     server::metrics::{HostMetrics, HostWorkers},
     type_check,
 };
@@ -26,11 +27,19 @@ pub async fn run(agents: impl AgentHost) -> ExitCode {
 
 /// Like [`run`], but returns the error instead of printing it.
 pub async fn try_run(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
-    if std::env::args_os().nth(1).is_some_and(|argument| argument == type_check::ARGUMENT) {
-        return check_types(agents).await;
+    match begin_as_asked()? {
+        Some((config, process)) => serve(config, &process, agents).await,
+        None => check_types(agents).await,
     }
-    let (config, process) = begin(&config_file(std::env::args_os())?)?;
-    serve(config, &process, agents).await
+}
+
+/// Calls [`begin`] with the file on the command line. Returns `None` if that asks for [`check_types`].
+#[doc(hidden)] // For `afdg-program`.
+pub fn begin_as_asked() -> Result<Option<(RegionNodeConfig, ProcessSettings)>, ProcessError> {
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == type_check::ARGUMENT) {
+        return Ok(None);
+    }
+    Ok(Some(begin(&config_file(std::env::args_os())?)?))
 }
 
 /// Answers `afdg type check --program` on standard input and output.
@@ -83,11 +92,33 @@ pub async fn serve_watched(
     agents: Arc<dyn AgentHost>,
     watch: HostWatch,
 ) -> Result<(), ProcessError> {
-    let world = process.world(Role::RegionNode)?;
+    if process.apps.is_some() {
+        let text = "'deploy_keys' needs a program whose main function calls afdg_program::run";
+        return Err(SettingsError(text.to_owned()).into());
+    }
+    serve_with_apps(
+        end,
+        config,
+        (process, process.world(Role::RegionNode)?),
+        (agents, Arc::new(NoLoader)),
+        watch,
+    )
+    .await
+}
+
+/// Like [`serve_watched`], for a node that also runs the releases of apps.
+#[doc(hidden)] // For `afdg-program`.
+pub async fn serve_with_apps(
+    end: End,
+    config: RegionNodeConfig,
+    (process, world): (&ProcessSettings, World),
+    code: (Arc<dyn AgentHost>, Arc<dyn ReleaseLoader>),
+    watch: HostWatch,
+) -> Result<(), ProcessError> {
     let traces = TraceExport::start(&process.traces, Role::RegionNode.name(), &config.name)?;
     let world = World { tracer: traces.tracer(), ..world };
     let stop_wait = config.stop_wait;
-    let starting = RegionNodeServer::start_measured(config, world, agents, (watch.metrics, watch.workers));
+    let starting = RegionNodeServer::start_measured(config, world, code, (watch.metrics, watch.workers));
     let node = starting.await.map_err(ProcessError::server)?;
     let mut host_failed = watch.failed;
     let mut failed = async || {

@@ -5,13 +5,15 @@ use crate::{
     fail_points::{self, FailPoints},
 };
 use afdg_process::{
-    ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile, TracesFile,
-    environment, peer_token,
+    AppSettings, ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile,
+    TracesFile, environment, peer_token,
 };
 use afdg_replication::CheckpointPolicy;
 use afdg_types::{Role, check_advertised, limits::NODE_NAME_BYTES_MAX};
 use serde::Deserialize;
 use std::{path::PathBuf, time::Duration};
+
+const APP_MEMORY_MIB_DEFAULT: u64 = 2_048;
 
 /// Content of the settings file.
 #[derive(Debug, Default, Deserialize)]
@@ -44,6 +46,12 @@ pub struct File {
     stop_wait_ms: Option<u64>,
     revision: Option<String>,
     schema_registry: Option<String>,
+    /// File with the public keys that may sign the releases of apps. Without it, the node runs no deployed code.
+    deploy_keys: Option<PathBuf>,
+    /// Folder with a file `APP.NAME` for each secret of an app.
+    app_secrets: Option<PathBuf>,
+    /// Memory for the workers of all apps.
+    app_memory_mib: Option<u64>,
     timing: TimingFile,
     checkpoints: CheckpointsFile,
     traces: TracesFile,
@@ -80,6 +88,7 @@ pub fn resolve(
     };
     let mut process = ProcessSettings::resolve(process, Role::RegionNode, &listen, settings)?;
     process.schema_registry = schema_registry(file.schema_registry, settings)?;
+    process.apps = apps(file.deploy_keys, file.app_secrets, file.app_memory_mib, settings)?;
     let config = RegionNodeConfig {
         name: settings.value("name", file.name, Some(environment::NAME), None)?,
         listen,
@@ -142,6 +151,23 @@ fn schema_registry(
         Some(Err(error)) => settings.invalid("schema_registry", error.to_string()),
         _ => Ok(url),
     }
+}
+
+fn apps(
+    keys: Option<PathBuf>,
+    secrets: Option<PathBuf>,
+    memory_mib: Option<u64>,
+    settings: &mut Settings<'_>,
+) -> Result<Option<AppSettings>, SettingsError> {
+    let keys = settings.optional("deploy_keys", keys, Some(environment::DEPLOY_KEYS), None)?;
+    let secrets = settings.optional("app_secrets", secrets, Some(environment::APP_SECRETS), None)?;
+    let variable = Some(environment::APP_MEMORY_MIB);
+    let memory_mib = settings.value("app_memory_mib", memory_mib, variable, Some(APP_MEMORY_MIB_DEFAULT))?;
+    if !(1..=u64::from(u32::MAX)).contains(&memory_mib) {
+        return settings
+            .invalid("app_memory_mib", format!("must be from 1 to {}; got {memory_mib}", u32::MAX));
+    }
+    Ok(keys.map(|keys| AppSettings { keys, secrets, memory_mib }))
 }
 
 /// Resolves the node's zone, from a file if the setting `zone` is empty. A missing file means that there is no zone.

@@ -34,7 +34,9 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, Slot, limits,
+    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, Slot,
+    apps::LAYER_TYPE,
+    limits,
     named_limits::LIMIT_TYPE,
     prefix_end,
     steps::{PromiseId, Resumed, promise_number},
@@ -85,8 +87,9 @@ pub fn list_agents(rows: &dyn Rows, request: &ListAgentsRequest) -> Result<ListA
         return Err(error.with("field", "page_token"));
     };
     let mut agents = Vec::new();
-    let tagged_slots =
-        [GROUP_TYPE, LIMIT_TYPE].contains(&&*request.r#type).then(|| tagged_agents::slots(&request.r#type));
+    let tagged_slots = [GROUP_TYPE, LIMIT_TYPE, LAYER_TYPE]
+        .contains(&&*request.r#type)
+        .then(|| tagged_agents::slots(&request.r#type));
     for _ in 0..LOOKED_AT_MAX {
         let Some((key, _)) = rows.scan(&from, Some(entities::END), 1).map_err(unreadable)?.pop() else {
             return Ok(ListAgentsResponse { agents, ..Default::default() });

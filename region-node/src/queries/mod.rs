@@ -11,3 +11,4 @@ pub mod saved;
 pub mod schedules;
 pub mod search;
 pub mod unfinished;
+pub mod waiting;

@@ -32,7 +32,7 @@ const END: &[u8] = &[0xff];
 /// Returns the selected messages. Blocks.
 pub fn read(rows: &dyn Rows, request: &SaveMessagesRequest) -> Result<SaveMessagesResponse, GridError> {
     let selected = match request.message_id.is_empty() {
-        true => sample(rows, &request.r#type)?,
+        true => sample(rows, &request.r#type, request.version)?,
         false => {
             let id = MessageId::from_bytes(&request.message_id)
                 .map_err(|error| GridError::malformed("message_id", error))?;
@@ -80,7 +80,11 @@ fn saved(rows: &dyn Rows, agent: AgentRef, send: AcceptedSend) -> Option<String>
 }
 
 /// Returns messages of a type, beginning with one for each course that its handlers have taken.
-fn sample(rows: &dyn Rows, agent_type: &str) -> Result<Vec<(AgentRef, MessageId)>, GridError> {
+fn sample(
+    rows: &dyn Rows,
+    agent_type: &str,
+    version: Option<u32>,
+) -> Result<Vec<(AgentRef, MessageId)>, GridError> {
     let (mut courses, mut ranked, mut from) = (BTreeMap::<_, usize>::new(), Vec::new(), Vec::new());
     for _ in 0..ROWS_READ_MAX {
         let Some(row) = by_agent::first(rows, Table::Inbox, &from, END).map_err(unreadable)? else { break };
@@ -91,7 +95,10 @@ fn sample(rows: &dyn Rows, agent_type: &str) -> Result<Vec<(AgentRef, MessageId)
         from = [&row.key[..], &[0]].concat();
         // A message that fails already may be waiting for just this change.
         let Content::Accepted(send @ AcceptedSend { attempts: 0, .. }) = row.content else { continue };
-        let Some(suspended) = Suspended::of(&send.method, &send.request) else { continue };
+        let suspended = Suspended::of(&send.method, &send.request);
+        let Some(suspended) = suspended.filter(|own| version.is_none() || own.version == version) else {
+            continue;
+        };
         let steps = suspended
             .timeline
             .events()

@@ -90,6 +90,9 @@ pub enum Question {
     HasEntriesInFlight {
         answer: oneshot::Sender<bool>,
     },
+    Versions {
+        answer: oneshot::Sender<Vec<(AgentRef, MessageId, u32)>>,
+    },
     Measures {
         answer: oneshot::Sender<Measures>,
     },

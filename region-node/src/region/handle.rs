@@ -184,6 +184,11 @@ impl RegionHandle {
         self.ask(|answer| Question::Turns { agent, message_id, answer }).await.ok_or_else(not_leader)
     }
 
+    /// See [`afdg_region_leader::Leadership::versions_in_progress`].
+    pub async fn versions_in_progress(&self) -> Option<Vec<(AgentRef, MessageId, u32)>> {
+        self.ask(|answer| Question::Versions { answer }).await
+    }
+
     pub async fn measures(&self) -> Option<Measures> {
         self.ask(|answer| Question::Measures { answer }).await
     }

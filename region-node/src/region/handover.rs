@@ -2,13 +2,20 @@
 //!
 //! [`RegionPrograms`](afdg_types::RegionPrograms) ranks the replicas. Nothing happens here while they all host the same
 //! versions. If no better replica can take over, the leader continues with the code that it has.
+//!
+//! For apps, a replica is better if fewer current releases are missing on its node. The nodes ask each other, so this works
+//! without the catalog.
 
 use super::regions::Regions;
 use crate::{
+    apps,
     region::{Hold, HoldGuard, NodeContext, RegionHandle},
     store::replica::RegionReplica,
 };
-use afdg_proto::{pb::internal::OfferLeadershipRequest, versions::versions_from_wire};
+use afdg_proto::{
+    pb::internal::{OfferLeadershipRequest, OfferLeadershipResponse},
+    versions::versions_from_wire,
+};
 use afdg_region_machine::table::recorded_turns::{self, RecordedTurn};
 use afdg_types::{AgentRef, Backoff, NodeId, ProgramVersions, RegionId, TurnVersions};
 use futures::future::join_all;
@@ -37,6 +44,8 @@ pub async fn before_leading(
     replica: &RegionReplica,
     turns: &Turns,
 ) -> bool {
+    apps::peers::catch_up(here, replica).await;
+    // Not for lack of a release: its layers may be in this region, and can be read only while someone leads it.
     match find_better(here, region, replica, &versions_of(turns)).await {
         Some((node, _)) => transfer(region, replica, node).await,
         None => false,
@@ -79,6 +88,13 @@ pub fn best_follower(here: &NodeContext, region: RegionId, replica: &RegionRepli
 
 /// Returns `true` if `node` would be a worse leader than this node.
 pub async fn is_worse(here: &NodeContext, region: RegionId, replica: &RegionReplica, node: NodeId) -> bool {
+    let code = here.hosted.code();
+    if !code.apps.by_name.is_empty() {
+        let answer = ask_to_lead(here, region, node).await;
+        if answer.is_none_or(|answer| answer.lacking_apps.len() > code.lacking_apps().len()) {
+            return true;
+        }
+    }
     let programs = here.programs(region);
     let Some(program) = programs.0.get(&node).filter(|program| **program != here.hosted.versions) else {
         return false;
@@ -90,6 +106,13 @@ pub async fn is_worse(here: &NodeContext, region: RegionId, replica: &RegionRepl
 /// Returns whether a handover has succeeded, or `None` if none was attempted.
 async fn hand_over(here: &NodeContext, region: RegionId, handle: RegionHandle) -> Option<bool> {
     let replica = &handle.replica;
+    if let Some(node) = find_with_releases(here, region, replica).await {
+        // The actions of other types end first.
+        if !here.actions.running.wind_down(region) {
+            return None;
+        }
+        return Some(transfer(region, replica, node).await);
+    }
     if here.programs(region).are_equal() {
         return None;
     }
@@ -131,6 +154,34 @@ async fn find_better(
     None
 }
 
+/// Returns a follower in step whose node lacks fewer current releases than this one.
+async fn find_with_releases(here: &NodeContext, region: RegionId, replica: &RegionReplica) -> Option<NodeId> {
+    let own = here.hosted.code().lacking_apps().len();
+    let routes = here.router.routes();
+    let route = routes.regions.get(&region).filter(|_| own > 0)?;
+    // Any other one would hand the region back.
+    let would_keep = |node: &NodeId| {
+        let is_live = routes.nodes.get(node).is_some_and(|node| node.live);
+        is_live
+            && route.replicas.contains(node)
+            && route.leaving != Some(*node)
+            && replica.has_room_to_lead(node.0)
+    };
+    for node in replica.followers_in_step().into_iter().map(NodeId).filter(would_keep) {
+        if ask_to_lead(here, region, node).await.is_some_and(|answer| answer.lacking_apps.len() < own) {
+            afdg_types::sometimes!("leader: another node has a release that this one lacks");
+            return Some(node);
+        }
+    }
+    None
+}
+
+/// Returns `None` if the node can't lead the region.
+async fn ask_to_lead(here: &NodeContext, region: RegionId, node: NodeId) -> Option<OfferLeadershipResponse> {
+    let request = OfferLeadershipRequest { region: region.0 };
+    here.router.node(node).ok()?.offer_leadership(request, OFFER_TIMEOUT).await.ok()
+}
+
 /// Asks a node whether it can lead, and waits until its replica is in step. Returns the node's program.
 async fn offer(
     here: &NodeContext,
@@ -138,8 +189,11 @@ async fn offer(
     replica: &RegionReplica,
     node: NodeId,
 ) -> Option<ProgramVersions> {
-    let request = OfferLeadershipRequest { region: region.0 };
-    let accepted = here.router.node(node).ok()?.offer_leadership(request, OFFER_TIMEOUT).await.ok()?;
+    // Otherwise, the node would hand the region back for lack of a release.
+    let has_releases = |answer: &OfferLeadershipResponse| {
+        answer.lacking_apps.len() <= here.hosted.code().lacking_apps().len()
+    };
+    let accepted = ask_to_lead(here, region, node).await.filter(has_releases)?;
     while !replica.followers_in_step().contains(&node.0) {
         sleep(POLL_INTERVAL).await;
     }

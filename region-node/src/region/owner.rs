@@ -15,6 +15,7 @@ use super::{
     starting::{Starting, refuse},
 };
 use crate::{
+    apps::code::Code,
     executor::turn_handle::TurnEvent,
     store::{
         disk_space,
@@ -42,6 +43,7 @@ struct Owner {
     region: RegionId,
     replica: RegionReplica,
     here: NodeContext,
+    code: watch::Receiver<Arc<Code>>,
     events: mpsc::UnboundedSender<Event>,
     turn_events: mpsc::UnboundedSender<TurnEvent>,
     status: watch::Sender<RegionStatus>,
@@ -127,6 +129,7 @@ pub fn start(
         region,
         replica,
         now: here.now(),
+        code: here.hosted.watch_code(),
         here,
         events,
         turn_events,
@@ -421,6 +424,9 @@ impl Owner {
             Question::HasEntriesInFlight { answer } => {
                 let _ = answer.send(leading.runner.has_entries_in_flight());
             }
+            Question::Versions { answer } => {
+                let _ = answer.send(leader.versions_in_progress());
+            }
             Question::Measures { answer } => {
                 let _ = answer.send(leader.measures());
             }
@@ -512,7 +518,7 @@ impl Owner {
 
     fn follow_changed_routes(&mut self) {
         // If the catalog client is gone, the routes remain as they are.
-        if self.here.routes.has_changed().unwrap_or(false) {
+        if self.here.routes.has_changed().unwrap_or(false) || self.code.has_changed().unwrap_or(false) {
             self.follow_routes();
         }
     }
@@ -533,7 +539,9 @@ impl Owner {
             self.cluster.limits = limited.map(|(name, known)| (name.clone(), known.limits)).collect();
         }
         self.cluster.versions = self.here.programs(self.region).current();
-        self.stale_reads.follow_versions(&self.cluster);
+        let code = Arc::clone(&self.code.borrow_and_update());
+        self.cluster.apps = Arc::clone(&code.apps);
+        self.stale_reads.set_program(code.program.with_current(&self.cluster.versions));
         if let Role::Leading(_) = self.role {
             self.handle(Input::ClusterChanged(self.cluster.clone()));
         }

@@ -80,8 +80,8 @@ impl StaleReads {
         }
     }
 
-    pub fn follow_versions(&mut self, cluster: &Cluster) {
-        self.program = self.program.with_current(&cluster.versions);
+    pub fn set_program(&mut self, program: Program) {
+        self.program = program;
     }
 
     /// Starts the call as soon as the rows are recent enough.

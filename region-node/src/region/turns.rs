@@ -2,9 +2,12 @@
 
 use super::{NodeContext, ReplyTo};
 use crate::{
+    apps::{code::Runner, slot::Loaded},
     executor::{
         self,
         calls::{Caller, Calls},
+        handler_log,
+        hosted::Hosted,
         reentry::Reentry,
         tenure::Tenure,
         turn_handle::{TurnHandle, TurnProgress},
@@ -18,9 +21,9 @@ use afdg_region_leader::{
     TurnNumber,
 };
 use afdg_region_machine::CallsMade;
-use afdg_runtime::{Hop, Span};
+use afdg_runtime::{Hop, Span, handler_log::HandlerScope};
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows, Slot, steps::Resumed,
+    AgentRef, CallError, GridError, MessageId, MessageKind, Origin, Reason, Rows, Slot, steps::Resumed,
     timeline::Timeline, topics::PARTITION_TYPE,
 };
 use bytes::Bytes;
@@ -111,6 +114,7 @@ impl RunningTask {
             overlay,
             turn_ms_max,
             handlers,
+            program,
             ..
         } = start;
         let agent = turn.agent.clone();
@@ -137,13 +141,8 @@ impl RunningTask {
             origin: turn.origin.with_trace(span.context()),
             tracer: here.world.tracer.clone(),
         };
-        let calls = Calls::new(
-            caller,
-            Arc::clone(&here.router),
-            Arc::clone(&here.hosted.program),
-            Some(handle.clone()),
-        );
-        let is_reentrant = !is_inner && here.hosted.program.is_reentrant(agent.agent_type());
+        let is_reentrant = !is_inner && program.is_reentrant(agent.agent_type());
+        let calls = Calls::new(caller, Arc::clone(&here.router), program, Some(handle.clone()));
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
         // Boxed, because the runtime would copy the large future several times.
         let run = Box::pin(run_turn(TurnTask {
@@ -153,6 +152,7 @@ impl RunningTask {
             view: Arc::new(View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone())),
             limit_ms: turn_ms_max,
             is_send,
+            must_finish: is_send || role == Role::Recorded,
             digest: start.digest,
             thread_wait: ThreadWait::new(handlers),
         }));
@@ -246,6 +246,8 @@ struct TurnTask {
     /// The handler's time limit.
     limit_ms: u64,
     is_send: bool,
+    /// No caller would repeat the message if the turn could not run.
+    must_finish: bool,
     /// The message's digest.
     digest: u128,
     thread_wait: ThreadWait,
@@ -253,8 +255,9 @@ struct TurnTask {
 
 /// Runs a turn's handler, and reports its end. A call's turn runs again if its handler panics after it has called others.
 async fn run_turn(task: TurnTask) {
-    let TurnTask { ref here, ref handle, ref turn, ref view, ref thread_wait, limit_ms, is_send, digest } =
-        task;
+    let TurnTask {
+        ref here, ref handle, ref turn, ref view, ref thread_wait, limit_ms, is_send, digest, ..
+    } = task;
     let (hosted, calls) = (&here.hosted, view.calls());
     let result = loop {
         let while_waiting = || {
@@ -270,6 +273,10 @@ async fn run_turn(task: TurnTask) {
             Ok(watch) => watch,
             Err(error) => break Err(RunFailure::Stopped(error)),
         };
+        let release = match release_of(&task).await {
+            Ok(release) => release,
+            Err(failure) => break Err(failure),
+        };
         let started = Instant::now();
         let is_limited = || {
             let since = calls.computes_since(started);
@@ -278,7 +285,7 @@ async fn run_turn(task: TurnTask) {
         let wait = thread_wait.clone();
         let run = executor::run(
             &hosted.handler_threads,
-            (Arc::clone(&hosted.host), watch, &hosted.handler_log),
+            (hosted.host_of(release.as_deref()), watch, scope_of(hosted, turn, release.as_deref())),
             turn.clone(),
             Arc::clone(view),
             limit_ms,
@@ -288,6 +295,7 @@ async fn run_turn(task: TurnTask) {
         let result = tokio::select! {
             result = run => result,
             error = calls.stopped() => Err(RunFailure::Stopped(error)),
+            error = lost(release.as_deref()) => break Err(RunFailure::NoCode(error)),
         };
         if result.is_ok() {
             calls.check_unlisted().await;
@@ -311,6 +319,39 @@ async fn run_turn(task: TurnTask) {
         waited: thread_wait.waited() + calls.queued(),
         ended: Instant::now(),
     });
+}
+
+/// Returns the release that runs the turn, or `None` if the node's own program does.
+async fn release_of(task: &TurnTask) -> Result<Option<Arc<Loaded>>, RunFailure> {
+    let TurnTask { here, turn, view, thread_wait, must_finish, .. } = task;
+    let kind = || MessageKind::of(&turn.agent, &turn.method);
+    let of_turn = (turn.agent.agent_type(), turn.version);
+    match here.hosted.runner(of_turn.0, of_turn.1) {
+        Runner::Own => Ok(None),
+        _ if matches!(kind(), MessageKind::Delete | MessageKind::Expire | MessageKind::Record) => Ok(None),
+        Runner::Release(loaded) => Ok(Some(loaded)),
+        Runner::Missing => {
+            thread_wait.stop_measuring();
+            let _paused = view.calls().pause_limit();
+            tokio::select! {
+                biased;
+                error = view.calls().stopped() => Err(RunFailure::Stopped(error)),
+                release = here.hosted.release_for(of_turn, *must_finish) => release.map_err(RunFailure::NoCode),
+            }
+        }
+    }
+}
+
+fn scope_of(hosted: &Hosted, turn: &Turn, release: Option<&Loaded>) -> HandlerScope {
+    handler_log::scope(&hosted.handler_log, turn).of_release(release.map(|loaded| loaded.name.clone()))
+}
+
+/// Waits until the turn's release has stopped. The node's own program never does.
+async fn lost(release: Option<&Loaded>) -> GridError {
+    match release {
+        Some(loaded) => loaded.lost().await,
+        None => std::future::pending().await,
+    }
 }
 
 type ReadCall = Box<Arrival<ReplyTo>>;
@@ -366,6 +407,11 @@ impl RunningRead {
             Ok(watch) => watch,
             Err(error) => return (None, self.reply(Err(error.into()))),
         };
+        let release = match here.hosted.release_for((turn.agent.agent_type(), turn.version), false).await {
+            Ok(release) => release,
+            Err(error) => return (None, self.reply(Err(error.into()))),
+        };
+        let (release, program) = (release.as_deref(), Arc::clone(&here.hosted.code().program));
         for _ in 0..READ_ATTEMPTS {
             // Another attempt may make other calls, so its calls get new ids.
             let parent = MessageId::from_router(turn.now_ms, here.world.entropy.random_u128());
@@ -393,7 +439,7 @@ impl RunningRead {
                 lacks_version: false,
             };
             self.message.lock().1 = Instant::now();
-            let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.hosted.program), None);
+            let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&program), None);
             let view = Arc::new(match overlay.is_empty() {
                 true => View::of_read(rows.clone(), calls.clone()),
                 // Only if a bug is planted.
@@ -402,14 +448,18 @@ impl RunningRead {
             let wait = thread_wait.clone();
             let run = executor::run(
                 &here.hosted.handler_threads,
-                (Arc::clone(&here.hosted.host), watch.clone(), &here.hosted.handler_log),
+                (here.hosted.host_of(release), watch.clone(), scope_of(&here.hosted, &turn, release)),
                 turn.clone(),
                 Arc::clone(&view),
                 self.limit_ms,
                 move || wait.end(),
                 || true,
             );
-            let result = run.await;
+            let result = tokio::select! {
+                biased;
+                result = run => result,
+                error = lost(release) => return (None, self.reply(Err(error.into()))),
+            };
             *queued += calls.queued();
             end_span(here, span, &result);
             if let Err(error) = tenure.confirm(Slot::of(&turn.agent)) {

@@ -97,7 +97,7 @@ pub fn pages(
     if start.key_field > KEY_FIELD_MAX {
         return Err(GridError::malformed("key_field", "no message has a field of that number"));
     }
-    node_context.hosted.program.is_read_only(&start.r#type, &start.method)?;
+    node_context.hosted.code().program.is_read_only(&start.r#type, &start.method)?;
     let timeout = Duration::from_millis(start.timeout_ms.min(limits::CALL_TIMEOUT_MS_MAX));
     let calls = Calls {
         method: start.method,

@@ -91,14 +91,15 @@ async fn begin(reporter: &HealthReporter) {
 /// leader closely.
 ///
 /// A rolling update must wait until a restarted node is ready. Otherwise a region could lose its quorum when
-/// the next node stops. It must also end at a node whose new code is broken.
+/// the next node stops, or an app its last workers. It must also end at a node whose new code is broken.
 async fn follow(reporter: HealthReporter, regions: Regions, rollout: Arc<Rollout>) {
     let mut look = interval(LOOK_EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut was_ready = false;
+    let (mut was_ready, mut has_started) = (false, false);
     loop {
         look.tick().await;
-        let is_ready = regions.are_ready() && !rollout.is_held();
+        has_started = has_started || (regions.are_ready() && !rollout.is_starting_releases());
+        let is_ready = has_started && regions.are_ready() && !rollout.is_held();
         if is_ready != was_ready {
             was_ready = is_ready;
             set(&reporter, is_ready).await;

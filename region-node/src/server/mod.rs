@@ -12,6 +12,7 @@ mod rollout;
 pub mod service;
 
 use crate::{
+    apps::{self, NoLoader, ReleaseLoader},
     config::{AdvertisedError, RegionNodeConfig},
     executor::{action_services::ActionServices, crashes, hosted::Hosted},
     expiry,
@@ -164,19 +165,30 @@ impl RegionNodeServer {
         world: World,
         host: Arc<dyn AgentHost>,
     ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
-        Self::start_measured(config, world, host, (Arc::new(|_| ()), Arc::new(|| (0, 0))))
+        Self::start_with_apps(config, world, host, Arc::new(NoLoader))
+    }
+
+    /// Like [`Self::start`], for a node that also runs the releases of apps.
+    #[doc(hidden)] // For the simulator.
+    pub fn start_with_apps(
+        config: RegionNodeConfig,
+        world: World,
+        host: Arc<dyn AgentHost>,
+        loader: Arc<dyn ReleaseLoader>,
+    ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
+        Self::start_measured(config, world, (host, loader), (Arc::new(|_| ()), Arc::new(|| (0, 0))))
     }
 
     /// Like [`Self::start`], for a host that has metrics of its own.
     pub(crate) fn start_measured(
         config: RegionNodeConfig,
         world: World,
-        host: Arc<dyn AgentHost>,
+        code: (Arc<dyn AgentHost>, Arc<dyn ReleaseLoader>),
         of_host: (HostMetrics, HostWorkers),
     ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
         Box::pin(async move {
             let tasks = Tasks::new();
-            let started = start(config, world, host, of_host, &tasks).await;
+            let started = start(config, world, code, of_host, &tasks).await;
             if started.is_err() {
                 tasks.drain(TASKS_LIMIT).await;
             }
@@ -188,7 +200,7 @@ impl RegionNodeServer {
 async fn start(
     config: RegionNodeConfig,
     world: World,
-    host: Arc<dyn AgentHost>,
+    (host, loader): (Arc<dyn AgentHost>, Arc<dyn ReleaseLoader>),
     (host_metrics, workers): (HostMetrics, HostWorkers),
     tasks: &Tasks,
 ) -> Result<RunningRegionNode, RegionNodeError> {
@@ -201,13 +213,13 @@ async fn start(
     let world = World { clock: clock.clone(), ..world };
     let enrollment =
         Enrollment::register(&config, &world, tasks, host.as_ref(), address, &mut folder).await?;
-    let (node, hosted) = (enrollment.node(), Hosted::new(host, declared, &world));
+    let (node, hosted) = (enrollment.node(), Hosted::new(host, declared, loader, &world));
 
     enrollment.catalog().report_reloads(tasks, Role::RegionNode, &config.name, &world.reloads);
     let storage = Storage::start(&config, &world, tasks);
     let measured = Measured::new(&world, &storage, host_metrics);
     let Measured { regions, hops, readers, .. } = measured.clone();
-    let rollout = Arc::new(Rollout::new(config.revision.clone(), Arc::clone(&hosted.broken_handlers)));
+    let rollout = Arc::new(Rollout::new(config.revision.clone(), &hosted));
     let health = health::start(&config, tasks, measured, Arc::clone(&rollout)).await?;
     let host_config =
         host_config(&config, node, folder.node_file().incarnation(), storage.disk_space.clone());
@@ -252,6 +264,7 @@ async fn start(
         fail_points: config.fail_points,
     };
     health.set_context(&here);
+    apps::follow::start(&here, &regions, &config.folder).await;
     let copies = keep_catalog_copy(&config, &here, &enrollment);
     let (catalog, heard) = (enrollment.catalog().clone(), CatalogHeard::default());
     let snapshots = Snapshots::default();
@@ -299,10 +312,9 @@ fn spawn_duties(here: &NodeContext, regions: &Regions, snapshots: &Snapshots, re
     here.tasks.spawn("follow versions", OnEnd::StopServer, following);
     let reading = subscriptions::attend(regions.clone(), here.clone(), Arc::clone(readers));
     here.tasks.spawn("run subscriptions", OnEnd::StopServer, reading);
-    for (agent_type, time_ms) in here.hosted.declared.expiring() {
-        let sweeping = expiry::sweep_type(regions.clone(), here.clone(), agent_type.to_owned(), time_ms);
-        here.tasks.spawn("expire agents", OnEnd::StopServer, sweeping);
-    }
+    here.tasks.spawn("expire agents", OnEnd::StopServer, expiry::sweep_all(regions.clone(), here.clone()));
+    let collecting = apps::garbage::collect(regions.clone(), here.clone());
+    here.tasks.spawn("delete unused layers", OnEnd::StopServer, collecting);
 }
 
 /// Returns the services for other servers.

@@ -1,7 +1,10 @@
 //! The node's part in a rollout: it asks the catalog before it stops, and is not ready while its new code is broken. See
 //! ADR 0069.
 
-use crate::executor::broken_handlers::BrokenHandlers;
+use crate::{
+    apps::code::Code,
+    executor::{broken_handlers::BrokenHandlers, hosted::Hosted},
+};
 use afdg_catalog_client::Heartbeat;
 use afdg_proto::pb::internal::ProcessReport;
 use std::{
@@ -20,6 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub struct Rollout {
     revision: String,
     broken_handlers: Arc<BrokenHandlers>,
+    code: watch::Receiver<Arc<Code>>,
     wants_to_stop: AtomicBool,
     is_stopping: AtomicBool,
     is_held: AtomicBool,
@@ -28,9 +32,10 @@ pub struct Rollout {
 }
 
 impl Rollout {
-    pub fn new(revision: String, broken_handlers: Arc<BrokenHandlers>) -> Self {
+    pub fn new(revision: String, hosted: &Hosted) -> Self {
+        let (broken_handlers, code) = (Arc::clone(&hosted.broken_handlers), hosted.watch_code());
         let (wants_to_stop, is_stopping, is_held, obstacle) = Default::default();
-        Self { revision, broken_handlers, wants_to_stop, is_stopping, is_held, obstacle }
+        Self { revision, broken_handlers, code, wants_to_stop, is_stopping, is_held, obstacle }
     }
 
     /// Returns `true` while a handler is broken or suspected here, but not on the nodes with another revision.
@@ -38,11 +43,17 @@ impl Rollout {
         self.is_held.load(Relaxed)
     }
 
+    /// See [`Code::is_starting`].
+    pub fn is_starting_releases(&self) -> bool {
+        self.code.borrow().is_starting()
+    }
+
     /// Returns the parts of a heartbeat that concern rollouts.
     pub fn report(&self) -> ProcessReport {
         ProcessReport {
             revision: self.revision.clone(),
             broken_handlers: self.broken_handlers.report(self.is_held()),
+            release_problems: self.code.borrow().problems(),
             wants_to_stop: self.wants_to_stop.load(Relaxed),
             is_stopping: self.is_stopping.load(Relaxed),
             ..ProcessReport::default()

@@ -4,11 +4,12 @@
 mod forwarding;
 
 use crate::{
+    apps,
     executor::handler_log,
     queries::{
         agent_data, dead_letters, finished, history, inspect, messages,
         questions::{self, Paged},
-        saved, schedules, search, unfinished,
+        saved, schedules, search, unfinished, waiting,
     },
     region::{NodeContext, RegionHandle, not_leader, regions::Regions},
     scatter::{self, Scatters},
@@ -26,22 +27,25 @@ use afdg_proto::{
         ReadSnapshotResponse, RetryMessageResponse,
     },
     pb::internal::{
-        AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
-        CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
-        FindHiddenValuesRequest, FindHiddenValuesResponse, FindMessageRequest, FindMessageResponse,
-        ForwardFrame, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
-        GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest, ListMessagesRequest,
-        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
-        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
-        ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
-        RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse,
-        SaveMessagesRequest, SaveMessagesResponse, ScatterRequest, ScatterResponse, ScatterStart,
-        SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
-        TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
+        AcceptRecordsRequest, AcceptRecordsResponse, AdmitReleaseRequest, AdmitReleaseResponse,
+        AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
+        CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
+        CheckReleaseRequest, CheckReleaseResponse, CountWaitingRequest, CountWaitingResponse,
+        DescribeMessageRequest, DescribeMessageResponse, FindHiddenValuesRequest, FindHiddenValuesResponse,
+        FindMessageRequest, FindMessageResponse, ForwardFrame, GetActivityRequest, GetAppsRequest,
+        GetAppsResponse, GetProgressRequest, GetProgressResponse, GetReleasesRequest, GetReleasesResponse,
+        GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
+        ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
+        ListDeadLettersResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse,
+        ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
+        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame,
+        ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
+        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
+        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
+        SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterRequest,
+        ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        region_node_server::RegionNode,
     },
     status::of_grid_error,
     versions::versions_to_wire,
@@ -241,7 +245,9 @@ impl RegionNode for RegionService {
         respond(request, |request| async move {
             let mut routes = self.here.router.watch_routes();
             let known = routes.wait_for(|routes| routes.epoch.0 >= request.epoch).await;
-            known.map_err(|_| GridError::new(Reason::Draining, "the node is stopping"))?;
+            let known = known.map(|routes| routes.apps.revision);
+            let revision = known.map_err(|_| GridError::new(Reason::Draining, "the node is stopping"))?;
+            apps::requests::await_revision(&self.here, revision).await?;
             Ok(AwaitRoutesResponse {})
         })
         .await
@@ -389,7 +395,11 @@ impl RegionNode for RegionService {
             {
                 return Err(GridError::new(Reason::NotReady, "this node can't lead the region now"));
             }
-            Ok(OfferLeadershipResponse { versions: versions_to_wire(&self.here.hosted.versions) })
+            let hosted = &self.here.hosted;
+            Ok(OfferLeadershipResponse {
+                versions: versions_to_wire(&hosted.versions),
+                lacking_apps: hosted.code().lacking_apps(),
+            })
         })
         .await
     }
@@ -632,6 +642,55 @@ impl RegionNode for RegionService {
         respond(request, |request| async move {
             let handle = self.confirmed(request.region).await?;
             handle.series(request.r#type).await.map(history::series).ok_or_else(not_leader)
+        })
+        .await
+    }
+
+    async fn admit_release(
+        &self,
+        request: Request<AdmitReleaseRequest>,
+    ) -> Result<Response<AdmitReleaseResponse>, Status> {
+        respond(request, |request| apps::requests::admit(&self.here, request)).await
+    }
+
+    async fn get_releases(
+        &self,
+        request: Request<GetReleasesRequest>,
+    ) -> Result<Response<GetReleasesResponse>, Status> {
+        respond(request, |request| apps::requests::releases(&self.here, request)).await
+    }
+
+    async fn check_release(
+        &self,
+        request: Request<CheckReleaseRequest>,
+    ) -> Result<Response<CheckReleaseResponse>, Status> {
+        respond(request, |request| apps::requests::check(&self.here, request)).await
+    }
+
+    async fn get_apps(&self, request: Request<GetAppsRequest>) -> Result<Response<GetAppsResponse>, Status> {
+        respond(request, |request| async move { apps::peers::answer(&self.here, &request) }).await
+    }
+
+    async fn count_waiting(
+        &self,
+        request: Request<CountWaitingRequest>,
+    ) -> Result<Response<CountWaitingResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            apps::requests::await_revision(&self.here, request.revision).await?;
+            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
+            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
+            let in_memory = handle.versions_in_progress().await.ok_or_else(not_leader)?;
+            self.read(move || {
+                let _permit = permit;
+                let counted = waiting::count(owned.rows(), owned.slots(), &request.types, in_memory);
+                let (messages, covered) = questions::confirmed(&owned, counted)?;
+                Ok(CountWaitingResponse {
+                    messages,
+                    covered: questions::coverage(&owned.restricted_to(&covered)),
+                })
+            })
+            .await
         })
         .await
     }

@@ -7,6 +7,7 @@
 mod contradictions;
 mod declarations;
 mod descriptors;
+pub(crate) mod release;
 mod sample;
 mod startup;
 #[cfg(test)]
@@ -21,7 +22,7 @@ pub use startup::Incompatible;
 pub(crate) use startup::at_startup;
 
 use crate::executor::hosted;
-use afdg_agent::host::{AgentHost, ItemCheck};
+use afdg_agent::host::{AgentHost, ItemCheck, TypeDescription};
 use afdg_proto::pb::admin::{AgentType, SampledItem};
 use bytes::Bytes;
 use prost::Message;
@@ -95,14 +96,19 @@ pub async fn check_async(host: &dyn AgentHost, deployed: &AgentType, items: &[Sa
     if let Some(newer) = deployed.versions.last().filter(|deployed| deployed.number > new.version) {
         report.warnings.push(format!("this is a rollback from version {} to {}", newer.number, new.version));
     }
-    descriptors::compare(deployed, new, &mut report);
+    check_api(deployed, new, &mut report);
+    check_items(host, items, &mut report).await;
+    report
+}
+
+/// Compares the `.proto` files and their declarations.
+fn check_api(deployed: &AgentType, new: &TypeDescription, report: &mut Report) {
+    descriptors::compare(deployed, new, report);
     // Also covers events, and the names in generated files.
     if report.errors.is_empty() {
         report.errors = contradictions::find(&new.name, &deployed.descriptors, &new.descriptors);
     }
-    declarations::compare(deployed, new, &mut report);
-    check_items(host, items, &mut report).await;
-    report
+    declarations::compare(deployed, new, report);
 }
 
 /// Reads length-delimited [`Input`]s until the input ends. Writes a line with a JSON array of [`Report`]s. A type that the

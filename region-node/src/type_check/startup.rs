@@ -54,7 +54,11 @@ pub(crate) async fn at_startup(
     let file = config.folder.join(SCHEMAS_FILE);
     let earlier = world.disk.read(&file).await.map(|content| Schemas::read(&content)).unwrap_or_default();
     let own = Schemas::of(host).after(&earlier);
-    let routes = catalog.read_routes(&config.name, ROUTES_TIMEOUT).await;
+    let mut routes = catalog.read_routes(&config.name, ROUTES_TIMEOUT).await;
+    // An app has adopted these types, and may change them in any way. The program only finishes their old turns.
+    if let Some(Routes { types, apps, .. }) = &mut routes {
+        types.retain(|name, _| apps.current_with(name).is_none());
+    }
     if !config.accept_incompatible_types {
         routes.as_ref().map_or_else(|| earlier.clone(), schemas_of).check(&own)?;
     }
@@ -131,7 +135,7 @@ async fn compare_with_grid(
             );
         } else if is_new && is_answered {
             let began = Instant::now();
-            match router.sample_workflows(agent_type, began + SAMPLE_TIMEOUT).await {
+            match router.sample_workflows(agent_type, None, began + SAMPLE_TIMEOUT).await {
                 Ok((saved, too_large)) => workflows::check(host, &saved, too_large, &mut report).await,
                 Err(error) => tracing::warn!(agent_type, %error, "waiting messages can't be checked"),
             }

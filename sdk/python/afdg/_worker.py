@@ -5,6 +5,7 @@ import gc
 import logging
 import os
 import signal
+import site
 import stat
 import sys
 from typing import NoReturn
@@ -52,6 +53,8 @@ def main() -> NoReturn:
     signal.signal(signal.SIGINT, lambda number, frame: None)
     link = _take_socket()
     try:
+        if "--site" in sys.argv[2:]:
+            _add_site(sys.argv[sys.argv.index("--site", 2) + 1])
         program = _load_program(sys.argv[1])
         if "--no-hooks" not in sys.argv[2:]:
             program.hooks.start()
@@ -89,6 +92,14 @@ def _take_socket() -> Link:
     return Link(socket, socket)
 
 
+def _add_site(folder: str) -> None:
+    """Puts the packages of a deployed release before those of the node, and behind the standard library."""
+    known = len(sys.path)
+    position = next((index for index, path in enumerate(sys.path) if "-packages" in path), known)
+    site.addsitedir(folder)
+    sys.path[position:] = sys.path[known:] + sys.path[position:known]
+
+
 def _load_program(file: str) -> Program:
     load(file)
     hosted = [agent_type.cls for agent_type in DECLARED if not agent_type.is_remote]
@@ -108,6 +119,8 @@ def _failure(error: BaseException) -> str:
     top = (getattr(error, "name", None) or "").partition(".")[0]
     if isinstance(error, ImportError) and top in sys.stdlib_module_names and os.path.exists(f"{top}.py"):
         lines[0] += f"; your {top}.py has the name of a module of Python, so write 'from .{top} import ..'"
+    elif isinstance(error, ModuleNotFoundError) and "--site" in sys.argv[2:]:
+        lines[0] += "; the release has neither such a file nor such a package in its lock file"
     elif isinstance(error, ModuleNotFoundError):
         lines[0] += f"; install it for {sys.executable}, or name another interpreter in AFDG_PYTHON"
     return "\n  ".join([*lines, *_traces.trace(error).splitlines()])

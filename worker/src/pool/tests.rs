@@ -14,7 +14,7 @@ fn pool() -> Arc<Pool> {
     let hello = Hello { protocol: PROTOCOL, ..Hello::default() };
     let api = Api::bind(hello, &protos, Strictness::Test).unwrap();
     let options = WorkerOptions::new(Vec::new());
-    let shared = Shared { options, counters: Arc::default(), failure: watch::Sender::new(None) };
+    let shared = Shared::new(options, None);
     Pool::new(PathBuf::new(), api, Arc::new(shared))
 }
 

@@ -32,6 +32,7 @@ impl ChangeRules {
             RuleChange::Add(AccessRule { allows: Permission::CallOwn { .. }, .. }) => {
                 Feature::Workflows.version()
             }
+            RuleChange::Add(AccessRule { allows: Permission::Deploy(_), .. }) => Feature::Apps.version(),
             RuleChange::Add(rule) if rule.allows.names().is_some() => Feature::Topics.version(),
             RuleChange::Add(_) | RuleChange::Remove(_) => Feature::AccessRules.version(),
         }
@@ -94,6 +95,7 @@ mod tests {
             (3, Permission::Publish(names())),
             (4, Permission::Read(names())),
             (5, Permission::Join(names())),
+            (7, Permission::Deploy(names())),
         ] {
             let command = of(RuleChange::Add(AccessRule { who: "*".to_owned(), allows }));
             assert_eq!(command.format_version(), 7);

@@ -3,6 +3,7 @@
 mod add_regions;
 mod assign_slots;
 mod cancel_changes;
+mod change_app;
 mod change_definitions;
 mod change_pause;
 mod change_properties;
@@ -35,6 +36,7 @@ mod remove_region;
 mod remove_server;
 mod remove_type;
 mod repair_slots;
+mod restore_apps;
 mod restore_definitions;
 mod set_cluster_settings;
 mod set_node_state;
@@ -48,6 +50,7 @@ mod upgrade_cluster;
 pub use add_regions::AddRegions;
 pub use assign_slots::AssignSlots;
 pub use cancel_changes::CancelChanges;
+pub use change_app::ChangeApp;
 pub use change_definitions::ChangeDefinitions;
 pub use change_pause::{ChangePause, PauseChange};
 pub use change_properties::ChangeProperties;
@@ -80,6 +83,7 @@ pub use remove_region::RemoveRegion;
 pub use remove_server::RemoveServer;
 pub use remove_type::RemoveType;
 pub use repair_slots::{RepairSlots, Revival};
+pub use restore_apps::RestoreApps;
 pub use restore_definitions::{BackedUp, RestoreDefinitions};
 pub use set_cluster_settings::SetClusterSettings;
 pub use set_node_state::SetNodeState;
@@ -150,6 +154,8 @@ pub enum Command {
     InterruptShift(InterruptShift),
     CancelChanges(CancelChanges),
     ChangeProperties(ChangeProperties),
+    ChangeApp(ChangeApp),
+    RestoreApps(RestoreApps),
 }
 
 impl Command {
@@ -194,6 +200,7 @@ impl Command {
             Command::ChangeProperties(_) => Feature::TopicProperties.version(),
             Command::ChangeDefinitions(command) => command.change.format_version(),
             Command::RestoreDefinitions(_) => Feature::Definitions.version(),
+            Command::ChangeApp(_) | Command::RestoreApps(_) => Feature::Apps.version(),
             Command::ChangePause(_) | Command::NoteCrash(_) => Feature::Holds.version(),
             Command::SetNodeVersions(_) => Feature::TypeVersions.version(),
             Command::RecordAction(command) => command.format_version(),

@@ -38,7 +38,7 @@ impl Rebuild {
         let (cluster, epoch) = (copy.formed()?.id.clone(), copy.epoch);
         if epoch.0.max(copy.node_id_last).max(copy.last_region()).max(copy.reshaping.last_shift)
             > u64::MAX / 2
-            || copy.definitions.revision > u64::MAX / 2
+            || copy.definitions.revision.max(copy.apps.revision) > u64::MAX / 2
         {
             return Err(invalid("has an invalid epoch or node id".to_owned()));
         }
@@ -54,6 +54,7 @@ impl Rebuild {
         };
         state.epoch.0 += EPOCHS_SKIPPED;
         state.skip_revisions(self.at_ms);
+        state.skip_releases(self.at_ms);
         if state.has(Feature::Shifts) && state.is_placed() {
             // Shift numbers can't be skipped like ids: regions would take the copy's slots as newer than their own.
             state.reshaping.is_unverified = true;

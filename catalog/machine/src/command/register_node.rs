@@ -12,12 +12,17 @@
 //!   joining. A node that was live at the same address stays live.
 //! - A replaced node that registers again has its disk back. It gets its name and id back, and the node that
 //!   replaced it is marked dead.
+//!
+//! The node describes its agent types, except for those that the current release of an app has.
 
 use crate::{
     AgentType, CatalogState, Node, NodeState, Refusal, Reply,
     limits::{NAME_BYTES_MAX, NODES_MAX, TYPE_BYTES_MAX, TYPE_METHODS_MAX, TYPES_BYTES_MAX, TYPES_MAX},
 };
-use afdg_types::{AgentRef, ClusterId, NodeId, check_advertised};
+use afdg_types::{
+    AgentRef, ClusterId, NodeId, check_advertised,
+    planted::{Bug, planted},
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -53,7 +58,10 @@ impl RegisterNode {
         let id = self.decide_id(state)?;
         self.check_name(id, state)?;
         let types = self.types.iter().map(|t| t.name.clone()).collect();
-        put_types(self.types, state)?;
+        let is_deployed =
+            |name: &str| state.apps.current_with(name).is_some() && !planted(Bug::RegistrationOverRelease);
+        let own = self.types.into_iter().filter(|hosted| !is_deployed(&hosted.name)).collect();
+        put_types(own, state)?;
 
         state.welcome_back(id);
         let known = state.nodes.get(&id);
@@ -149,7 +157,7 @@ fn check_text(field: &'static str, text: &str, min: usize, max: usize) -> Result
     Ok(())
 }
 
-fn put_types(types: Vec<AgentType>, state: &mut CatalogState) -> Result<(), Refusal> {
+pub(super) fn put_types(types: Vec<AgentType>, state: &mut CatalogState) -> Result<(), Refusal> {
     let mut seen = BTreeSet::new();
     for agent_type in types {
         check_type(&agent_type)?;

@@ -23,6 +23,10 @@ impl RemoveType {
         if let Some((node, _)) = hosts {
             return Err(Refusal::TypeInUse { node: *node, name });
         }
+        if let Some(app) = state.apps.owner_of(&name) {
+            let problem = format!("belongs to a kept release of {app}; see 'afdg app releases {app}'");
+            return Err(Refusal::InvalidType { name, problem });
+        }
         if state.types.remove(&name).is_none() {
             let name = name.chars().take(80).collect::<String>().escape_debug().to_string();
             return Err(Refusal::UnknownType { name });

@@ -4,8 +4,8 @@ use super::RestoreOptions;
 use crate::{Actor, Error, Grid};
 use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{
-    AgentType, ChangeRulesRequest, ListRulesRequest, ListTypesRequest, Rule, SetSettingsRequest,
-    SetTypeLimitsRequest, Snapshot, change_rules_request::Change, rule::Permission,
+    AgentType, ChangeRulesRequest, GetPlatformRequest, ListRulesRequest, ListTypesRequest, Rule,
+    SetSettingsRequest, SetTypeLimitsRequest, Snapshot, change_rules_request::Change, rule::Permission,
 };
 use afdg_types::{ClusterSetting, access::fits};
 
@@ -21,6 +21,7 @@ impl CatalogChanges {
         let types = list_types(grid).await?;
         if !options.allow_missing_types {
             check_types(&snapshot.types, &types)?;
+            check_deployments(grid, &snapshot.types).await?;
         }
         let rules =
             if options.skip_rules { Vec::new() } else { missing_rules(grid, &snapshot.rules).await? };
@@ -43,7 +44,10 @@ impl CatalogChanges {
             actor: actor.clone(),
             reason: reason.clone(),
         };
-        let hosted = snapshot.types.iter().filter(|old| types.iter().any(|new| new.name == old.name));
+        let hosted = snapshot
+            .types
+            .iter()
+            .filter(|old| !old.app.is_empty() || types.iter().any(|new| new.name == old.name));
         let limits = hosted.map(|old| SetTypeLimitsRequest {
             r#type: old.name.clone(),
             set: old
@@ -86,7 +90,8 @@ async fn list_types(grid: &Grid) -> Result<Vec<AgentType>, Error> {
 
 /// Restored turns continue at once. Without the code, their calls would fail although they may have taken effect.
 fn check_types(backed_up: &[AgentType], hosted: &[AgentType]) -> Result<(), Error> {
-    let missing = backed_up.iter().filter_map(|old| {
+    // The backup has the code of apps.
+    let missing = backed_up.iter().filter(|old| old.app.is_empty()).filter_map(|old| {
         let Some(new) = hosted.iter().find(|new| new.name == old.name) else { return Some(old.name.clone()) };
         let needed = old.versions.last()?.number;
         (new.versions.last()?.number < needed).then(|| format!("{} in version {needed} or later", old.name))
@@ -96,6 +101,20 @@ fn check_types(backed_up: &[AgentType], hosted: &[AgentType]) -> Result<(), Erro
         missing => Err(Error::Invalid(format!(
             "the cluster lacks {missing}: start its nodes with the backup's program, or give --allow-missing-types"
         ))),
+    }
+}
+
+/// Checks that the nodes run deployed code, if the backup has some.
+async fn check_deployments(grid: &Grid, backed_up: &[AgentType]) -> Result<(), Error> {
+    let Some(app) = backed_up.iter().map(|old| old.app.clone()).find(|app| !app.is_empty()) else {
+        return Ok(());
+    };
+    let send = |request| async { grid.apps().get_platform(request).await };
+    match grid.ask(GetPlatformRequest { app: app.clone() }, send).await {
+        Err(Error::Grid(error)) => Err(Error::Invalid(format!(
+            "the cluster can't run the backup's app {app}: {error}. Correct that, or give --allow-missing-types"
+        ))),
+        other => other.map(drop),
     }
 }
 

@@ -117,6 +117,7 @@ async fn begin(
         reason,
         topics: manifest.snapshot.topics.clone(),
         definitions: manifest.snapshot.definitions.clone(),
+        apps: manifest.snapshot.apps.clone(),
     };
     let begun = grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await?;
     // The nodes would declare the subscriptions anew, and deliver all records a second time.

@@ -118,6 +118,7 @@ fn fields(found: &DescribeMessageResponse, message: &MessageSummary, now_ms: u64
         ("name", text(&message.name)),
         ("from", from),
         ("caller", text(&found.caller)),
+        ("code", (found.release > 0).then(|| format!("release {} of {}", found.release, found.app))),
         ("started", known_ms(found.started_ms).map(utc)),
     ];
     let mut fields = Table::fields();
@@ -161,6 +162,8 @@ pub fn as_json(found: &DescribeMessageResponse, types: &Types) -> Value {
     json["request"] = request.unwrap_or_default();
     json["response"] = response.unwrap_or_default();
     json["caller"] = json!(known(&found.caller));
+    json["app"] = json!(known(&found.app));
+    json["release"] = json!((found.release > 0).then_some(found.release));
     json["started_ms"] = json!(known_ms(found.started_ms));
     json["events"] = found.events.iter().map(|event| timeline::as_json(event, types)).collect();
     json["events_omitted"] = found.events_omitted.into();

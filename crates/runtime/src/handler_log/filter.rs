@@ -121,6 +121,13 @@ fn text_of(event: &Event<'_>) -> String {
     text.text
 }
 
+/// Returns a text, truncated to [`TEXT_BYTES_MAX`].
+pub(super) fn truncated(whole: &str) -> String {
+    let mut text = Truncating::default();
+    let _ = fmt::Write::write_str(&mut text, whole);
+    text.text
+}
+
 #[derive(Default)]
 struct Truncating {
     text: String,

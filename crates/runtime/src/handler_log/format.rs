@@ -1,6 +1,9 @@
 //! Adds the agent, the method and the message's id to the lines of handlers.
 
-use super::scope::{HandlerScope, with_scope_of};
+use super::{
+    ReleaseName,
+    scope::{HandlerScope, with_scope_of},
+};
 use serde_json::Value;
 use std::fmt;
 use tracing::{Event, Subscriber};
@@ -67,12 +70,20 @@ fn finish_text(writer: &mut Writer<'_>, line: &str, scope: &HandlerScope) -> fmt
         }
     }
     let (agent, method) = (scope.agent().as_str(), scope.method().escape_debug());
-    writeln!(writer, " agent={agent:?} method={method} message_id={}", scope.message_id())
+    write!(writer, " agent={agent:?} method={method} message_id={}", scope.message_id())?;
+    if let Some(ReleaseName { app, number }) = scope.release() {
+        write!(writer, " app={app} release={number}")?;
+    }
+    writeln!(writer)
 }
 
 /// Adds the names beside `fields`, where they can't collide with the event's own.
 fn finish_json(writer: &mut Writer<'_>, line: &str, scope: &HandlerScope) -> fmt::Result {
     let members = line.strip_suffix('}').ok_or(fmt::Error)?;
     let (agent, method) = (Value::from(scope.agent().as_str()), Value::from(scope.method()));
-    writeln!(writer, r#"{members},"agent":{agent},"method":{method},"message_id":"{}"}}"#, scope.message_id())
+    write!(writer, r#"{members},"agent":{agent},"method":{method},"message_id":"{}""#, scope.message_id())?;
+    if let Some(ReleaseName { app, number }) = scope.release() {
+        write!(writer, r#","app":{},"release":{number}"#, Value::from(&**app))?;
+    }
+    writeln!(writer, "}}")
 }

@@ -10,7 +10,7 @@ mod format;
 mod ring;
 mod scope;
 
-pub use ring::{HandlerLine, HandlerLog};
+pub use ring::{HandlerLine, HandlerLog, Handling, ReleaseLog, ReleaseName};
 pub use scope::{HandlerScope, set_replaying};
 
 use filter::LineFilter;

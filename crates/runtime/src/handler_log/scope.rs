@@ -1,6 +1,6 @@
 //! The message whose handler the current thread is polling.
 
-use super::{HandlerLine, HandlerLog};
+use super::{HandlerLine, HandlerLog, Handling, ReleaseName};
 use afdg_types::{AgentRef, MessageId};
 use std::{
     cell::{Cell, RefCell},
@@ -45,6 +45,7 @@ pub struct HandlerScope {
     agent: AgentRef,
     method: Name,
     message_id: MessageId,
+    release: Option<ReleaseName>,
     is_replaying: Cell<bool>,
 }
 
@@ -55,8 +56,14 @@ impl HandlerScope {
             agent: agent.clone(),
             method: Name::new(method),
             message_id,
+            release: None,
             is_replaying: Cell::new(false),
         }
+    }
+
+    /// Names the release that has the handler's code.
+    pub fn of_release(self, release: Option<ReleaseName>) -> Self {
+        Self { release, ..self }
     }
 
     /// Runs the handler. This is the thread's scope during each poll.
@@ -80,18 +87,23 @@ impl HandlerScope {
         self.message_id
     }
 
+    pub(super) fn release(&self) -> Option<&ReleaseName> {
+        self.release.as_ref()
+    }
+
     pub(super) fn is_replaying(&self) -> bool {
         self.is_replaying.get()
     }
 
     /// Adds a line to the node's log.
     pub(super) fn keep(&self, level: Level, text: String) {
+        let (agent, method) = (self.agent.clone(), self.method().to_owned());
+        let handling = Some(Handling { agent, method, message_id: self.message_id });
         self.log.push(HandlerLine {
             at_ms: self.log.now_ms(),
             level,
-            agent: self.agent.clone(),
-            method: self.method().to_owned(),
-            message_id: self.message_id,
+            handling,
+            release: self.release.clone(),
             text,
         });
     }

@@ -73,7 +73,10 @@ fn a_line_names_its_message_and_cannot_forge_another() {
     let end =
         format!(r#"INFO agents: held\nERROR x seat=7 agent="t.T/a \"b\"" method=Book message_id={}"#, id());
     assert!(printed.len() == 1 && printed[0].ends_with(&end), "{printed:?}");
-    assert_eq!((kept[0].at_ms, kept[0].level, kept[0].message_id), (1_200, Level::INFO, id()));
+    assert_eq!(
+        (kept[0].at_ms, kept[0].level, kept[0].handling.as_ref().unwrap().message_id),
+        (1_200, Level::INFO, id())
+    );
     assert_eq!(texts(&kept), ["held\nERROR x seat=7"]);
 
     let (printed, _) = logged("info", Style::Json, work);
@@ -150,7 +153,7 @@ fn a_long_text_is_truncated_between_characters_and_a_long_method_is_not() {
         HandlerScope::new(log, &"t.T/a".parse().unwrap(), &method, id()).run(handler).now_or_never().unwrap();
     });
     assert_eq!(kept[0].text, "€".repeat(TEXT_BYTES_MAX / 3) + "…");
-    assert_eq!(kept[0].method, method);
+    assert_eq!(kept[0].handling.as_ref().unwrap().method, method);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The catalog's part of a restore: topics, subscriptions and indexes.
+//! The catalog's part of a restore: topics, subscriptions, indexes and apps.
 //!
 //! Nodes create the definitions that their program declares at any moment. So the backup's definitions replace these only
 //! once all regions are closed, which proves that they are empty. Regions can't open again without the backup, so the
@@ -6,9 +6,13 @@
 
 use crate::topics::await_routes;
 use afdg_catalog_client::{CatalogClient, Routes};
-use afdg_proto::pb::{admin::BeginRestoreRequest, internal::BackedUpDefinitions};
+use afdg_proto::pb::{
+    admin::BeginRestoreRequest,
+    internal::{BackedUpApps, BackedUpDefinitions, RestoreAppsRequest},
+};
 use afdg_router::Router;
 use afdg_types::{Epoch, Feature, GridError, Reason};
+use prost::Message;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -58,6 +62,7 @@ impl<'a> CatalogRestore<'a> {
     }
 
     async fn replace(&self, dry_run: bool) -> Result<(), GridError> {
+        self.replace_apps(dry_run).await?;
         let BeginRestoreRequest { backup, topics, definitions, actor, reason, .. } = self.request;
         if topics.is_none() && definitions.is_empty() {
             return Ok(());
@@ -70,6 +75,18 @@ impl<'a> CatalogRestore<'a> {
             await_routes(self.router, epoch, self.until).await;
         }
         Ok(())
+    }
+
+    /// The regions open only once their leaders have these routes, so no message continues without its release.
+    async fn replace_apps(&self, dry_run: bool) -> Result<(), GridError> {
+        let BeginRestoreRequest { apps, actor, reason, .. } = self.request;
+        if apps.is_empty() {
+            return Ok(());
+        }
+        let backup =
+            Some(BackedUpApps::decode(apps.clone()).map_err(|error| GridError::malformed("apps", error))?);
+        let request = RestoreAppsRequest { actor: actor.clone(), reason: reason.clone(), backup, dry_run };
+        self.catalog.restore_apps(request, self.time_left()).await
     }
 
     fn time_left(&self) -> Duration {

@@ -31,6 +31,7 @@ use afdg_types::{
 };
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
+use prost::Message;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -50,6 +51,7 @@ pub(super) async fn create(
     let routes = ready_routes(router)?;
     let (wanted, without) = (wanted_slots(&request)?, regions_left_out(&request, &routes)?);
     let defined = read_definitions(router, catalog, &request, until).await?;
+    let apps = read_apps(router, catalog, &request, until).await?;
     let id = router.random_u64();
     // Finds the leaders first, so that no region pauses while another one has no leader.
     let (nodes, covered) = prepare_all(router, &routes, id, (&wanted, &without), until).await?;
@@ -62,12 +64,14 @@ pub(super) async fn create(
     }
     let (paused_ms, routes) = (began.elapsed().as_millis() as u64, router.routes());
     let time_ms = router.now_ms();
-    // Otherwise, the rows could belong to a generation or a topic that the backup lacks.
-    if !read_definitions(router, catalog, &request, until).await.is_ok_and(|after| after == defined) {
+    // Otherwise, the rows could belong to a generation, a topic or a release that the backup lacks.
+    if !read_definitions(router, catalog, &request, until).await.is_ok_and(|after| after == defined)
+        || !read_apps(router, catalog, &request, until).await.is_ok_and(|after| after == apps)
+    {
         let _ = change_all(router, id, &nodes, Step::Delete).await;
         return Err(GridError::new(
             Reason::NotReady,
-            "topics, subscriptions or indexes may have changed during the snapshot",
+            "topics, subscriptions, indexes or apps may have changed during the snapshot",
         )
         .into());
     }
@@ -85,6 +89,7 @@ pub(super) async fn create(
         paused_ms,
         topics,
         definitions,
+        apps,
         missing_regions,
     };
     Ok(CreateSnapshotResponse { snapshot: Some(snapshot) })
@@ -187,6 +192,25 @@ async fn read_definitions(
         return Err(GridError::new(Reason::InvalidRequest, text));
     }
     Ok(((topics.last_id > 0).then_some(topics), definitions))
+}
+
+/// Returns the encoded kept releases. Their layers are among the rows.
+async fn read_apps(
+    router: &Router,
+    catalog: &CatalogClient,
+    request: &CreateSnapshotRequest,
+    until: Instant,
+) -> Result<Bytes, GridError> {
+    if !request.agents.is_empty() || !router.routes().has(Feature::Apps) {
+        return Ok(Bytes::new());
+    }
+    match catalog.read_apps_for_backup(until.saturating_duration_since(Instant::now())).await? {
+        Some(_) if !Feature::Apps.is_in(request.format_version) => {
+            let text = "the cluster has apps, which this version of afdg would leave out; use a newer one";
+            Err(GridError::new(Reason::InvalidRequest, text))
+        }
+        apps => Ok(apps.map(|apps| apps.encode_to_vec().into()).unwrap_or_default()),
+    }
 }
 
 /// Finds the regions that serve wanted slots, except those `without`. Returns the leader of each, and their slots.

@@ -28,6 +28,8 @@ pub(crate) struct RunningTurn {
     pub is_recorded: bool,
     /// This node lacks [`Message::version`], so another version runs the turn.
     pub lacks_version: bool,
+    /// The leader has chosen [`Message::version`], because no earlier run has named one.
+    pub has_chosen_version: bool,
     /// Messages of the turn's call chain may enter its agent while it waits.
     pub is_reentrant: bool,
     /// The calls for which the turn waits, by ordinal.

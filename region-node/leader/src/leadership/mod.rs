@@ -36,6 +36,7 @@ mod operators;
 mod output;
 mod pauses;
 mod promises;
+mod releases;
 mod requests;
 mod shares;
 mod steps;

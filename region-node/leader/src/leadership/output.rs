@@ -88,7 +88,7 @@ impl RunFailure {
                 );
                 Ok(GridError::new(Reason::HandlerTimedOut, text))
             }
-            Self::Stopped(error) => Ok(error),
+            Self::Stopped(error) | Self::NoCode(error) => Ok(error),
         }
     }
 }

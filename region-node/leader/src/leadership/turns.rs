@@ -5,6 +5,7 @@ use super::{
     decision::{Changes, Decision},
     operators::cancelled,
     output::{to_change, to_outgoing},
+    releases::lacks_code,
 };
 use crate::{
     agents::{Ended, Readiness, RunningTurn},
@@ -28,7 +29,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, GridError, MessageId, MessageKind, Origin, Reason, TraceContext, TypeLimit, TypeLimits, limits,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Pause before a send is retried that this node's program can't run.
 const WITHOUT_CODE_MS: u64 = 1_000;
@@ -36,15 +37,15 @@ const WITHOUT_CODE_MS: u64 = 1_000;
 const DISK_FULL_MS: u64 = 5_000;
 
 /// One run of a turn. With the same time and seed, a handler takes the same course.
-struct Run {
-    number: TurnNumber,
+pub(super) struct Run {
+    pub number: TurnNumber,
     /// The turn's time, milliseconds since the Unix epoch.
-    now_ms: u64,
-    seed: u64,
+    pub now_ms: u64,
+    pub seed: u64,
     /// See [`RecordedTurn::overlaps`].
-    overlaps: bool,
+    pub overlaps: bool,
     /// The calls of earlier runs.
-    past_calls: CallsMade,
+    pub past_calls: CallsMade,
 }
 
 impl<R> Leadership<R> {
@@ -165,7 +166,7 @@ impl<R> Leadership<R> {
         Run { number, now_ms: self.now.wall_ms(), seed: self.seed_of(number), overlaps, past_calls }
     }
 
-    fn start_turn(&mut self, agent: &AgentRef, mut message: Message, run: Run, role: Role) {
+    pub(super) fn start_turn(&mut self, agent: &AgentRef, mut message: Message, run: Run, role: Role) {
         let Run { number, now_ms, seed, overlaps, past_calls } = run;
         let agent_type = agent.agent_type();
         let limits = self.load.limits_of(agent_type);
@@ -179,6 +180,7 @@ impl<R> Leadership<R> {
         let version =
             self.admission.program().version_for(agent_type, message.version.or_else(|| suspended?.version));
         let lacks_version = message.version.is_some() && message.version != version;
+        let has_chosen_version = message.version.is_none();
         message.version = message.version.or(version.filter(|_| self.admission.may_record_versions()));
         let turn = Turn {
             agent: agent.clone(),
@@ -206,6 +208,7 @@ impl<R> Leadership<R> {
             suspensions: suspended.map_or(0, |suspended| suspended.count),
             overlaps,
             lacks_version,
+            program: Arc::clone(self.admission.program()),
             age_from_ms: self.gap.skip(message.calls_since_ms(now_ms)),
             overlay: self.agents.overlay(agent),
             turn_ms_max: limits.get(TypeLimit::TurnMs),
@@ -220,6 +223,7 @@ impl<R> Leadership<R> {
             started: self.now.elapsed(),
             is_recorded: role == Role::Recorded,
             lacks_version,
+            has_chosen_version,
             is_reentrant: !is_inner && self.admission.program().is_reentrant(agent_type),
             calls: BTreeMap::new(),
             timeline: None,
@@ -250,6 +254,10 @@ impl<R> Leadership<R> {
         let cycles = end.calls.as_ref().map_or("", |calls| &calls.cycles);
         match self.agents.end(agent, number, cycles) {
             None => {}
+            Some(Ended::Inner(turn)) if lacks_code(&end) => {
+                self.end_without_code(agent, number, turn, end);
+                self.start_inner(agent);
+            }
             Some(Ended::Inner(turn)) => {
                 // The outer turn may have called other agents, so it is finished even if the disk is nearly full.
                 self.finish(agent, turn, TurnEnd { needs_space: false, ..end });
@@ -259,6 +267,7 @@ impl<R> Leadership<R> {
                 self.effects.extend(inner.map(|turn| Effect::AbortTurn { turn }));
                 self.load.return_permit(agent_type);
                 match self.pause_before_retry(&turn, &end) {
+                    _ if lacks_code(&end) => self.end_without_code(agent, number, turn, end),
                     Some(pause_ms) => {
                         self.load.remove(agent_type, turn.message.bytes());
                         if let Some(sender) = turn.message.sender_to_block() {
@@ -295,7 +304,7 @@ impl<R> Leadership<R> {
     }
 
     /// Decides what happens to the message of an ended turn, and carries that out.
-    fn finish(&mut self, agent: &AgentRef, mut turn: RunningTurn, mut end: TurnEnd) {
+    pub(super) fn finish(&mut self, agent: &AgentRef, mut turn: RunningTurn, mut end: TurnEnd) {
         let (calls, mut notes, trace) = (end.calls.take(), end.notes.take(), end.trace);
         let (calls, caused) = (calls.as_deref(), self.caused_by(&turn, &end.result));
         let resets = notes.as_mut().map(|notes| std::mem::take(&mut notes.resets)).unwrap_or_default();

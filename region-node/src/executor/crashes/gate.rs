@@ -9,6 +9,7 @@ use afdg_agent::host::Turn;
 use afdg_catalog_client::Routes;
 use afdg_types::{
     GridError, MessageKind, NodeId,
+    apps::LAYER_TYPE,
     holds::{HandlerRun, Verdict},
     named_limits::LIMIT_TYPE,
     steps::Resumed,
@@ -65,7 +66,7 @@ impl Gate {
         while_waiting: impl Fn() -> G,
     ) -> Result<Watch, GridError> {
         if MessageKind::of(&turn.agent, &turn.method) != MessageKind::Handler
-            || [GROUP_TYPE, LIMIT_TYPE].contains(&turn.agent.agent_type())
+            || [GROUP_TYPE, LIMIT_TYPE, LAYER_TYPE].contains(&turn.agent.agent_type())
         {
             return Ok(Watch::default());
         }

@@ -40,6 +40,8 @@ pub(super) struct Message {
     timeline: Timeline,
     /// The name of a dead letter or stuck turn.
     letter: String,
+    /// The version that has begun the handler, if that is stored.
+    version: Option<u32>,
 }
 
 /// Returns the state of a row of the inbox whose message has no turn.
@@ -119,7 +121,7 @@ impl Message {
         let mut message = Self::new(agent, turn.message_id, &turn.method, turn.request, turn.origin);
         message.set_sender(stored.and_then(|send| send.sender.as_ref()).or(turn.chain.last()));
         message.summary.sent &= stored.is_some();
-        message.started_ms = turn.now_ms;
+        (message.started_ms, message.version) = (turn.now_ms, turn.version);
         message.letter = format!("{}@{}", message.id, message.agent);
         // The cause is missing until it is committed.
         message.set_state(MessageState::Stuck, turn.stuck.as_ref().map_or(0, |stuck| stuck.since_ms));
@@ -172,7 +174,9 @@ impl Message {
     }
 
     fn of_send(agent: AgentRef, send: AcceptedSend) -> Self {
+        let version = send.version();
         let mut message = Self::new(agent, send.message_id, &send.method, send.request, send.origin);
+        message.version = version.or(message.version);
         message.set_sender(send.sender.as_ref());
         message.set_error(send.last_failure.as_ref());
         message.summary.attempts = send.attempts;
@@ -188,13 +192,13 @@ impl Message {
             sent: Resumed::parse(method).is_none_or(|resumed| !resumed.is_call),
             ..MessageSummary::default()
         };
-        let (request, timeline, is_suspended) = match Suspended::of(method, &request) {
+        let (request, timeline, is_suspended, version) = match Suspended::of(method, &request) {
             Some(suspended) => {
-                let Suspended { chain, journal, timeline, .. } = *suspended;
+                let Suspended { chain, journal, timeline, version, .. } = *suspended;
                 summary.sender = chain.last().map(AgentRef::to_string).unwrap_or_default();
-                (journal, timeline, true)
+                (journal, timeline, true, version)
             }
-            None => (request, Timeline::default(), false),
+            None => (request, Timeline::default(), false, None),
         };
         Self {
             agent,
@@ -206,6 +210,7 @@ impl Message {
             started_ms: 0,
             timeline,
             letter: String::new(),
+            version,
         }
     }
 
@@ -235,7 +240,7 @@ impl Message {
 
     /// Returns the description without events and promises, and the timeline.
     pub fn into_description(self) -> (DescribeMessageResponse, Timeline) {
-        let Self { summary, request, is_suspended, origin, started_ms, timeline, letter, .. } = self;
+        let Self { summary, request, is_suspended, origin, started_ms, timeline, letter, version, .. } = self;
         let lacks_earlier_turns = is_suspended && timeline.events().is_empty();
         let description = DescribeMessageResponse {
             is_partial: lacks_earlier_turns || summary.state() == MessageState::Stuck,
@@ -244,6 +249,8 @@ impl Message {
             caller: origin.caller().unwrap_or_default().to_owned(),
             started_ms,
             letter,
+            // The extension tells a release from a version of a program.
+            release: version.unwrap_or(0),
             ..DescribeMessageResponse::default()
         };
         (description, timeline)

@@ -1,13 +1,14 @@
-//! The topics, subscriptions and indexes that this node's program declares, and the task that creates them.
+//! The topics, subscriptions and indexes that this node's program and the current releases declare, and the task that creates them.
 
 mod task;
 #[cfg(test)]
 pub mod testing;
 
-pub use task::declare;
+pub use task::{declare, topic_to_wire};
 
 use crate::executor::hosted;
 use afdg_agent::host::TypeDescription;
+use afdg_catalog_client::Routes;
 use afdg_conditions::Path;
 use afdg_declarations::{DeclarationError, Declarations, DeclaredTopic, Subscriber};
 use afdg_types::{
@@ -17,7 +18,12 @@ use afdg_types::{
     topic_options::check_options_version,
     topics::{Topic, Topics, check_format_version},
 };
-use std::{collections::BTreeMap, fmt};
+use bytes::Bytes;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 /// An agent type declares a topic, a subscription or an index in a wrong way.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,10 +40,12 @@ pub struct DeclaredType {
     pub subscribers: Vec<Subscriber>,
     pub indexes: Vec<Index>,
     pub expire_after_ms: Option<u64>,
+    /// The source of the other fields.
+    descriptors: Bytes,
 }
 
-/// The declarations of the newest version of each type, by its name.
-pub struct Declared(BTreeMap<String, DeclaredType>);
+/// The declarations of each type, by its name: those of its current release, or else of its newest version.
+pub struct Declared(BTreeMap<String, Arc<DeclaredType>>);
 
 /// Something that is declared and does not exist.
 enum Missing<'a> {
@@ -53,16 +61,19 @@ enum Missing<'a> {
 
 impl DeclaredType {
     pub fn of(description: &TypeDescription) -> Result<Self, InvalidDeclaration> {
-        let agent_type = description.name.as_str();
+        Self::of_descriptors(&description.name, &description.descriptors)
+    }
+
+    fn of_descriptors(agent_type: &str, descriptors: &Bytes) -> Result<Self, InvalidDeclaration> {
         let Declarations { topics, indexes, subscribers, expire_after_ms } =
-            Declarations::of(agent_type, &description.descriptors)?;
+            Declarations::of(agent_type, descriptors)?;
         let invalid = |error: GridError| InvalidDeclaration::Index {
             agent_type: agent_type.to_owned(),
             why: error.message,
         };
         let indexes = indexes.iter().map(|text| Path::parse(text).map(|path| path.into_index(agent_type)));
         let indexes = indexes.collect::<Result<_, _>>().map_err(invalid)?;
-        Ok(Self { topics, subscribers, indexes, expire_after_ms })
+        Ok(Self { topics, subscribers, indexes, expire_after_ms, descriptors: descriptors.clone() })
     }
 }
 
@@ -70,9 +81,32 @@ impl Declared {
     pub fn of(types: &[TypeDescription]) -> Result<Self, InvalidDeclaration> {
         let mut declared = BTreeMap::new();
         for (name, description) in hosted::newest(types) {
-            declared.insert(name.to_owned(), DeclaredType::of(description)?);
+            declared.insert(name.to_owned(), Arc::new(DeclaredType::of(description)?));
         }
         Ok(Self(declared))
+    }
+
+    /// Adds the declarations of the current releases. Reuses those of `before` that have not changed.
+    pub fn with_deployed(&self, routes: &Routes, before: &Self) -> Self {
+        let mut declared = self.0.clone();
+        let deployed = routes.apps.by_name.values().flat_map(|app| app.types.keys());
+        for known in deployed.filter_map(|name| routes.types.get(name)) {
+            let unchanged = before.0.get(&known.name).filter(|old| old.descriptors == known.descriptors);
+            // Only a forced deployment has invalid declarations.
+            let new = || DeclaredType::of_descriptors(&known.name, &known.descriptors).ok().map(Arc::new);
+            match unchanged.cloned().or_else(new) {
+                Some(of_release) => declared.insert(known.name.clone(), of_release),
+                None => declared.remove(&known.name),
+            };
+        }
+        Self(declared)
+    }
+
+    /// Returns `true` if all declarations of these types exist, except for subscriptions that wait for their topics.
+    pub fn is_fulfilled(&self, types: &BTreeSet<String>, routes: &Routes) -> bool {
+        let selected = Self(self.0.clone().into_iter().filter(|(name, _)| types.contains(name)).collect());
+        let missing = selected.missing(&routes.topics, &routes.definitions);
+        missing.iter().all(|one| matches!(one, Missing::Subscription { topic: None, .. }))
     }
 
     pub fn subscriber(&self, agent_type: &str, topic: &str) -> Option<&Subscriber> {
@@ -82,12 +116,6 @@ impl Declared {
     /// Returns the types whose agents expire, each with its time in milliseconds.
     pub fn expiring(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().filter_map(|(name, declared)| Some((name.as_str(), declared.expire_after_ms?)))
-    }
-
-    fn is_empty(&self) -> bool {
-        self.0
-            .values()
-            .all(|one| one.topics.is_empty() && one.subscribers.is_empty() && one.indexes.is_empty())
     }
 
     /// Returns what the cluster lacks. If several types declare a topic, the first one by name decides its settings. The

@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -24,12 +24,9 @@ const FIRST_FORMAT_VERSION: u32 = 1;
 
 /// Keeps the declared topics, subscriptions and indexes in existence. Never changes existing ones.
 ///
-/// Returns at once if the program declares nothing, and otherwise when the source of the routes is closed.
+/// Returns when the source of the routes is closed.
 pub async fn declare(here: NodeContext, regions: Regions, catalog: CatalogClient, node_name: String) {
-    if here.hosted.declared.is_empty() {
-        return;
-    }
-    let (mut routes, mut failures) = (here.routes.clone(), 0_u32);
+    let (mut routes, mut codes, mut failures) = (here.routes.clone(), here.hosted.watch_code(), 0_u32);
     let mut task = Declaring {
         here,
         regions,
@@ -40,11 +37,16 @@ pub async fn declare(here: NodeContext, regions: Regions, catalog: CatalogClient
     };
     loop {
         let now = Arc::clone(&routes.borrow_and_update());
-        let is_settled = !now.ready || task.create_missing(&now).await;
+        let code = Arc::clone(&codes.borrow_and_update());
+        // Otherwise, the declarations of a replaced release could bring back what an operator has deleted since.
+        let is_behind = code.apps.revision != now.apps.revision;
+        let is_settled = !now.ready || is_behind || task.create_missing(&code.declared, &now).await;
         failures = if is_settled { 0 } else { failures.saturating_add(1) };
-        let changed = match failures {
-            0 => routes.changed().await,
-            _ => timeout(RETRY.pause(failures), routes.changed()).await.unwrap_or(Ok(())),
+        let changed = tokio::select! {
+            biased;
+            changed = routes.changed() => changed,
+            changed = codes.changed() => changed,
+            () = sleep(RETRY.pause(failures.max(1))), if failures > 0 => Ok(()),
         };
         if changed.is_err() {
             return;
@@ -64,8 +66,7 @@ struct Declaring {
 
 impl Declaring {
     /// Returns `false` if another attempt may succeed without new routes.
-    async fn create_missing(&mut self, routes: &Routes) -> bool {
-        let declared = Arc::clone(&self.here.hosted.declared);
+    async fn create_missing(&mut self, declared: &super::Declared, routes: &Routes) -> bool {
         let mut missing = declared.missing(&routes.topics, &routes.definitions);
         missing.retain(|one| self.check_prerequisites(one, routes.format_version));
         if missing.is_empty() {
@@ -126,7 +127,7 @@ impl Declaring {
 
     async fn create(&self, missing: &Missing<'_>) -> Result<(), GridError> {
         let declared = match *missing {
-            Missing::Topic(topic) => Declared::Topic(to_wire(topic)),
+            Missing::Topic(topic) => Declared::Topic(topic_to_wire(topic)),
             Missing::Subscription { topic: None, .. } => return Ok(()),
             Missing::Subscription { agent_type, subscriber, topic: Some(topic) } => {
                 let start =
@@ -161,7 +162,7 @@ fn definition(change: &DefinitionChange) -> Result<Declared, GridError> {
         .map_err(|error| GridError::new(Reason::Internal, error.to_string()))
 }
 
-fn to_wire(topic: &DeclaredTopic) -> admin::Topic {
+pub fn topic_to_wire(topic: &DeclaredTopic) -> admin::Topic {
     let compacted = admin::TopicOptions { cleanup: Cleanup::Compact.into(), ..Default::default() };
     admin::Topic {
         name: topic.name.clone(),

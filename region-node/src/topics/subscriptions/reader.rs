@@ -213,9 +213,10 @@ impl<'a> Reader<'a> {
         };
         // Checked after loading, so that the routes are not much older than the records.
         let (agent_type, topic) = (&self.state.subscribed.agent_type, &self.state.subscribed.topic);
-        loaded.must_hold =
-            rollout::is_behind(&here.router.routes(), here.node, &here.hosted.versions, agent_type);
-        let own = here.hosted.declared.subscriber(agent_type, topic).cloned();
+        let (routes, code) = (here.router.routes(), here.hosted.code());
+        loaded.must_hold = routes.apps.current_with(agent_type).is_none()
+            && rollout::is_behind(&routes, here.node, &here.hosted.versions, agent_type);
+        let own = code.declared.subscriber(agent_type, topic).cloned();
         let (keeping, registry) =
             (Arc::clone(&registration.active().keeping), Arc::clone(&here.hosted.registry));
         // The thread holds the permit, because it continues if the reader ends.

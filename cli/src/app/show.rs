@@ -1,0 +1,183 @@
+//! `afdg app list`, `releases` and `check`.
+
+use super::{
+    activation::{name_of, nodes_as_json, problems},
+    app_name, ask,
+};
+use crate::{
+    admin::gaps::is_unknown_type,
+    arguments::{EndpointArgs, Format, OutputArgs},
+    client::{Client, Purpose},
+    output::{Output, Table, Tone, bytes, counted, grouped, utc},
+};
+use afdg_program::apps::Machine;
+use afdg_proto::pb::admin::{App, DescribeAppRequest, ListAppsRequest, Release, release_on_node::State};
+use afdg_releases::Manifest;
+use afdg_runtime::process;
+use anyhow::ensure;
+use clap::Args;
+use serde_json::{Value, json};
+use tonic::Code;
+
+#[derive(Args, Debug)]
+#[command(after_help = "With -o json, prints one JSON object per line.")]
+pub struct ListArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "WAITING counts the turns, workflows, retried sends and dead letters that a
+release has begun. A stored release starts a worker when one of them needs it.
+
+Example:
+  afdg app releases shop")]
+pub struct ReleasesArgs {
+    /// Name of the app
+    #[arg(value_name = "APP", value_parser = app_name)]
+    app: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "Run this in a new image of the region nodes, before they get it. Exits with 1 if
+it lacks the processor, the C library or the interpreter of a kept release.")]
+pub struct CheckArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+/// Returns all apps, or the one with this name and with its manifests.
+pub async fn fetch(client: &Client, app: &str) -> anyhow::Result<Vec<App>> {
+    let send = async |request| client.apps().list_apps(request).await;
+    Ok(ask(client, ("list the apps", Purpose::Read), ListAppsRequest { app: app.to_owned() }, send)
+        .await?
+        .apps)
+}
+
+pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let apps = fetch(&Client::connect(&args.endpoint).await?, "").await?;
+    if args.output.output == Format::Json {
+        apps.iter().try_for_each(|app| output.json_line(&as_json(app)))?;
+    } else if apps.is_empty() {
+        output.line("none found; see 'afdg deploy --help'")?;
+    } else {
+        let mut table = Table::new(&["APP", "#RELEASE", "DEPLOYED", "BY?", "TYPES"]);
+        for app in &apps {
+            match app.releases.iter().find(|release| release.number == app.current) {
+                Some(now) => table.row([
+                    &app.name,
+                    &now.number.to_string(),
+                    &utc(now.at_ms),
+                    &now.actor,
+                    &now.types.join(", "),
+                ]),
+                None => table.row([&app.name, "-", "being deployed", "-", "-"]),
+            };
+        }
+        output.table(&table)?;
+    }
+    Ok(process::EXIT_OK)
+}
+
+pub async fn releases(args: ReleasesArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let client = Client::connect(&args.endpoint).await?;
+    let send = async |request| client.apps().describe_app(request).await;
+    let described =
+        ask(&client, ("list the releases", Purpose::Read), DescribeAppRequest { app: args.app }, send)
+            .await?;
+    let app = described.app.unwrap_or_default();
+    match args.output.output {
+        Format::Json => output.json(&as_json(&app))?,
+        Format::Table => print_releases(&app, output)?,
+    }
+    let is_counted = app.releases.iter().all(|release| release.waiting_messages.is_some());
+    ensure!(
+        is_counted,
+        "the result is incomplete: a region has not counted its waiting messages; see 'afdg status'"
+    );
+    Ok(process::EXIT_OK)
+}
+
+pub async fn check(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let (client, machine) =
+        (Client::connect(&args.endpoint).await?, Machine::probe().await.map_err(anyhow::Error::msg)?);
+    // This also runs before the upgrade from servers that know no apps.
+    let listed = client.apps().list_apps(ListAppsRequest::default()).await;
+    let is_earlier =
+        listed.is_err_and(|status| status.code() == Code::Unimplemented || is_unknown_type(&status));
+    let (apps, mut checked, mut unfit) =
+        (if is_earlier { Vec::new() } else { fetch(&client, "").await? }, 0, 0);
+    for name in apps.into_iter().map(|app| app.name) {
+        for release in fetch(&client, &name).await?.into_iter().flat_map(|app| app.releases) {
+            checked += 1;
+            let fits = async { machine.interpreter_for(&Manifest::decode(&release.manifest)?).await };
+            if let Err(why) = fits.await {
+                unfit += 1;
+                output.prose(format_args!("release {} of {name}: {why}", release.number))?;
+            }
+        }
+    }
+    ensure!(
+        unfit == 0,
+        "{} can't run here; keep the old interpreter in the image until they are retired",
+        counted(unfit, "kept release")
+    );
+    output.prose(format_args!("checked {}: all can run here", counted(checked, "kept release")))?;
+    Ok(process::EXIT_OK)
+}
+
+fn print_releases(app: &App, output: &mut Output) -> std::io::Result<()> {
+    let mut table =
+        Table::new(&["#RELEASE", "STATE", "NODES", "#WAITING", "DEPLOYED?", "REASON", "BY?", "#SIZE?"]);
+    for release in app.releases.iter().rev() {
+        let counts = [State::Running, State::Stored, State::Loading, State::Failed, State::Unspecified]
+            .map(|state| (release.nodes.iter().filter(|node| node.state() == state).count(), name_of(state)));
+        let nodes =
+            counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} {name}"));
+        table.row([
+            release.number.to_string(),
+            state_of(release, app).to_owned(),
+            Vec::from_iter(nodes).join(", "),
+            release.waiting_messages.map_or_else(|| "?".to_owned(), grouped),
+            utc(release.at_ms),
+            release.reason.clone(),
+            release.actor.clone(),
+            bytes(release.bytes),
+        ]);
+        let has_failed = release.nodes.iter().any(|node| node.state() == State::Failed);
+        table.tint("NODES", if has_failed { Tone::Bad } else { Tone::Plain });
+    }
+    output.table(&table)?;
+    for release in app.releases.iter().rev() {
+        problems(&release.nodes)
+            .iter()
+            .try_for_each(|problem| output.line(format_args!("\nrelease {} {problem}", release.number)))?;
+    }
+    Ok(())
+}
+
+fn state_of(release: &Release, app: &App) -> &'static str {
+    match release.number {
+        number if number == app.current => "current",
+        number if number == app.deploying => "deploying",
+        number if number == app.previous => "previous",
+        _ => "kept",
+    }
+}
+
+fn as_json(app: &App) -> Value {
+    let releases = app.releases.iter().map(|release| {
+        json!({
+            "release": release.number, "state": state_of(release, app), "types": release.types, "actor": release.actor,
+            "reason": release.reason, "at_ms": release.at_ms, "bytes": release.bytes,
+            "waiting_messages": release.waiting_messages, "nodes": nodes_as_json(&release.nodes),
+        })
+    });
+    json!({"app": app.name, "current": (app.current > 0).then_some(app.current), "releases": Value::from_iter(releases)})
+}
