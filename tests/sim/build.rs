@@ -7,7 +7,9 @@ const MARKED: [&str; 6] =
     ["src", "../../catalog", "../../crates", "../../extension", "../../region-node", "../../agent"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    afdg_agent_build::compile(&["proto/travel/v1/travel.proto", "proto/drafts/v1/drafts.proto"], &["proto"])?;
+    let files =
+        ["proto/travel/v1/travel.proto", "proto/drafts/v1/drafts.proto", "proto/stall/v1/stall.proto"];
+    afdg_agent_build::compile(&files, &["proto"])?;
     let mut marks = BTreeSet::new();
     for folder in MARKED {
         println!("cargo::rerun-if-changed={folder}");

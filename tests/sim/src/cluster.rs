@@ -211,8 +211,9 @@ fn region_node(
             fail_points: Default::default(),
         };
         let agents = versions.program(&name, world.entropy.random_u64());
+        let loader = versions.loader(&world);
         Box::pin(async move {
-            match RegionNodeServer::start(config, world, agents).await {
+            match RegionNodeServer::start_with_apps(config, world, agents, loader).await {
                 Ok(running) => {
                     if let Some(ended) = Process::until_ended(&phase, &stop, running.failed()).await {
                         return ended;

@@ -36,6 +36,7 @@ pub enum Fault {
     FreezeCatalog,
     Isolate,
     CutFromPeers,
+    CutFromCatalog,
     CutOneWay,
     CutBridge,
     Weather,
@@ -54,7 +55,7 @@ pub enum Fault {
 }
 
 /// All faults, each with its weight in the random choice and its name in the statistics.
-const FAULTS: [(Fault, u32, &str); 26] = [
+const FAULTS: [(Fault, u32, &str); 27] = [
     (Fault::KillOne, 6, "kills of one"),
     (Fault::Drain, 3, "drains"),
     (Fault::KillInWrite, 5, "kills in the middle of a write"),
@@ -66,6 +67,7 @@ const FAULTS: [(Fault, u32, &str); 26] = [
     (Fault::FreezeCatalog, 1, "frozen catalogs"),
     (Fault::Isolate, 4, "isolations"),
     (Fault::CutFromPeers, 4, "nodes cut from their peers only"),
+    (Fault::CutFromCatalog, 2, "nodes cut from the catalog only"),
     (Fault::CutOneWay, 3, "one-way cuts"),
     (Fault::CutBridge, 2, "bridges"),
     (Fault::Weather, 3, "delay and loss"),
@@ -354,6 +356,14 @@ impl Faults {
                         links.cut(other, node);
                     }
                 });
+                self.heal_later(now_ns);
+            }
+            Fault::CutFromCatalog => {
+                // The node can still be elected, and then leads with old routes.
+                let node = CATALOGS + self.random.random_range(0..self.plan.nodes);
+                events.note(&hosts[node].name, format_args!("is cut from the catalog"));
+                let pairs = (0..CATALOGS).flat_map(|catalog| [(node, catalog), (catalog, node)]);
+                network.with_links(now_ns, |links| pairs.for_each(|(from, to)| links.cut(from, to)));
                 self.heal_later(now_ns);
             }
             Fault::CutOneWay => {

@@ -26,6 +26,7 @@ mod net;
 mod plan;
 mod records;
 mod referee;
+mod releases;
 mod scenarios;
 mod simulation;
 mod store;

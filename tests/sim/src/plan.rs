@@ -67,6 +67,8 @@ pub struct Plan {
     pub earlier_format_version: u32,
     /// Backups are taken, and the last one is restored into another cluster.
     pub has_backups: bool,
+    /// The nodes' own program has the type that is deployed.
+    pub adopts: bool,
 
     /// 1 or 3.
     pub catalogs: usize,
@@ -141,10 +143,12 @@ pub enum Kind {
     Waits,
     /// Named limits, outputs and expiry.
     Drafts,
+    /// Releases of an app, with rollbacks and waiting workflows.
+    Deployments,
 }
 
 impl Kind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Counters,
         Self::Readers,
         Self::Transfers,
@@ -158,6 +162,7 @@ impl Kind {
         Self::Mirrors,
         Self::Waits,
         Self::Drafts,
+        Self::Deployments,
     ];
 }
 
@@ -254,6 +259,7 @@ impl Plan {
             checkpoint_bytes: dice.one_of(&[2_000, 8_000, 40_000]),
             log_segment_bytes: 2_048 << dice.one_of(&[0, 1, 2, 3, 4, 5]),
             segment_sizes: dice.one_of(&[1, 1, 5]),
+            adopts: dice.one_in(2),
         }
     }
 
@@ -340,6 +346,7 @@ impl Plan {
         self.has_subscriber()
             || self.has(Kind::Waits)
             || self.has(Kind::Drafts)
+            || self.has(Kind::Deployments)
             || (self.has(Kind::Topics) && lacks_topics)
     }
 }

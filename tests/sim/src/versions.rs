@@ -5,12 +5,14 @@ use crate::{
     events::Events,
     lasting::Lasting,
     plan::{Change, Kind, Plan},
+    releases::{Edition, Loader, OWN_EDITION},
     travel::Clerk,
 };
 use afdg_agent::{
     AgentType, NativeHost,
     host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
 };
+use afdg_runtime::World;
 use afdg_tests::checkout::checkouts;
 use afdg_types::MessageId;
 use parking_lot::Mutex;
@@ -64,6 +66,7 @@ impl Versions {
         types.extend(has(Kind::Alarms).then(afdg_tests::alarm::alarm));
         types.extend(has(Kind::Topics).then(afdg_tests::ticker::ticker));
         types.extend(has(Kind::Drafts).then(|| self.board.model.writer()));
+        types.extend((has(Kind::Deployments) && self.plan.adopts).then(|| Edition(OWN_EDITION).agent_type()));
         if has(Kind::Transfers) {
             types.extend(versions(afdg_example_bank::account));
         }
@@ -79,6 +82,15 @@ impl Versions {
         }
         let agents = types.into_iter().fold(NativeHost::new(), NativeHost::with);
         Arc::new(Program { agents, hosted, versions: self.clone() })
+    }
+
+    /// Returns the loader of releases for a node that starts now.
+    pub fn loader(&self, world: &World) -> Arc<Loader> {
+        Arc::new(Loader {
+            entropy: Arc::clone(&world.entropy),
+            events: self.events.clone(),
+            board: self.board.clone(),
+        })
     }
 
     fn check(&self, turn: &Turn, hosted: &[u32]) {

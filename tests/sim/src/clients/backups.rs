@@ -103,6 +103,11 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
             Kind::Subscriptions => client.audit_subscriptions().await,
             Kind::Mirrors => client.audit_mirrors().await,
             Kind::Waits => client.audit_restored_trips().await,
+            Kind::Deployments => {
+                if let Err(error) = client.audit_releases().await {
+                    board.events.violation("restores", format_args!("{error:#}"));
+                }
+            }
             _ => {}
         }
     }

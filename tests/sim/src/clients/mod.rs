@@ -5,6 +5,7 @@ mod board;
 mod calls;
 mod census;
 mod compacted;
+mod deployments;
 mod drafts;
 mod following;
 mod indexes;
@@ -51,6 +52,7 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board) {
             Kind::Mirrors => client.use_mirrors(operator(1)).boxed(),
             Kind::Waits => client.use_waits(operator(1)).boxed(),
             Kind::Drafts => client.use_drafts(operator(1)).boxed(),
+            Kind::Deployments => client.use_deployments(operator(1)).boxed(),
             Kind::Counters
             | Kind::Readers
             | Kind::Transfers
