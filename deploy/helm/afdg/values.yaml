@@ -145,6 +145,16 @@ regionNode:
     # Before an upgrade, a job runs `afdg type check` in the new image, which needs `afdg` on its PATH. Leave this off
     # if the image also has agents in Rust.
     checkTypes: false
+  # Code that `afdg deploy` stores in the grid. `image` must be the target `apps` of deploy/Dockerfile, or extend it.
+  apps:
+    # The lines that `afdg app key` prints. Without any, deployments are off. Changing them replaces no pod.
+    keys: []
+    # Name of a secret with a key APP.NAME for each secret of an app. By default, RELEASE-app-secrets, if it exists.
+    existingSecret: ""
+    # Memory for the workers of all apps on one node. The chart adds it to the memory in `resources`.
+    memoryMib: 2048
+    # Before an upgrade, a job runs `afdg app check` in the new image, which needs `afdg` on its PATH.
+    checkImage: true
   # A rollout waits this long at each new pod, and stops if a handler fails only there.
   minReadySeconds: 20
   # A pod that is told to stop continues for at most this time while a region would lose its majority without it.

@@ -259,7 +259,8 @@ def references_lead_somewhere(manifests):
         for volume in spec.get("volumes", []):
             if "configMap" in volume and volume["configMap"]["name"] not in manifests.config_maps:
                 yield f"{name}: there is no ConfigMap {volume['configMap']['name']}"
-            if "secret" in volume and volume["secret"]["secretName"] not in secrets:
+            is_needed = "secret" in volume and not volume["secret"].get("optional")
+            if is_needed and volume["secret"]["secretName"] not in secrets:
                 yield f"{name}: there is no secret {volume['secret']['secretName']}"
         for container in spec.get("initContainers", []) + spec["containers"]:
             for mount in container.get("volumeMounts", []):

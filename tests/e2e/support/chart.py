@@ -8,6 +8,7 @@ import yaml
 from support import tools
 
 CHART = tools.ROOT / "deploy/helm/afdg"
+DEPLOY_KEY = "shop shop.v1.* ed25519:6kpsY+KcUgq+9VB7Ey7F+ZVHdq6+vnuSQh7qaRRG0iw="
 NAMESPACE = "grid"
 
 # Every option of the chart, with other values than the defaults.
@@ -59,6 +60,7 @@ EVERYTHING = {
     },
     "regionNode": {
         "replicas": 6,
+        "apps": {"keys": [DEPLOY_KEY], "existingSecret": "apps", "memoryMib": 8000, "checkImage": True},
         "workers": {
             "files": ["cart.py", "stock/stock.ts"],
             "proto": "api",
@@ -183,6 +185,13 @@ EVERYTHING = {
 
 OWN_AGENTS = {"regionNode": {"image": {"repository": "shop/agents", "tag": "1.4"}}, "tls": {"mode": "off"}}
 
+APPS = {
+    "regionNode": {
+        "image": {"repository": "afdg-apps", "tag": "1"},
+        "apps": {"keys": [DEPLOY_KEY]},
+    },
+    "accessRules": [{"who": "token:ci", "may": "deploy", "names": "shop"}],
+}
 PYTHON_AGENTS = OWN_AGENTS | {
     "regionNode": OWN_AGENTS["regionNode"] | {"workers": {"files": ["cart.py"], "checkTypes": True}}
 }
@@ -198,6 +207,7 @@ RELEASES = {
     "everything": EVERYTHING,
     "own-agents": OWN_AGENTS,
     "python-agents": PYTHON_AGENTS,
+    "apps": APPS,
     "behind-a-proxy": BEHIND_A_PROXY,
 }
 

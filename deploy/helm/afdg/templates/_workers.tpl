@@ -42,6 +42,10 @@ of the workers is added to that of the node. Each file has one more worker while
 {{- define "afdg.regionNodeResources" -}}
 {{- $workers := include "afdg.workers" . | fromJson }}
 {{- $added := mul (len $workers.files) (add1 $workers.count) $workers.memoryMib }}
+{{- $apps := include "afdg.apps" . | fromJson }}
+{{- if $apps.keys }}
+{{- $added = add $added $apps.memoryMib }}
+{{- end }}
 {{- $resources := deepCopy (.Values.regionNode.resources | default dict) }}
 {{- range $amounts := list $resources.requests $resources.limits | compact }}
 {{- if and $added $amounts.memory }}

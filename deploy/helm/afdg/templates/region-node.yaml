@@ -30,6 +30,10 @@ metadata:
 data:
   region-node.toml: |
     {{- include "afdg.config.region-node" . | nindent 4 }}
+  {{- with (.Values.regionNode.apps).keys }}
+  deploy_keys: |
+    {{- join "\n" . | nindent 4 }}
+  {{- end }}
 ---
 # A node is identified by its pod's name and by the id in its data folder. Both survive a restart. A pod with
 # a new, empty volume joins as a new node.
@@ -84,7 +88,11 @@ catalog = [
 
 {{- define "afdg.pod.region-node" -}}
 {{- $template := include "afdg.pod.region-node.base" . }}
-{{- if (.Values.regionNode.workers).files }}
+{{- if (.Values.regionNode.apps).keys }}
+{{- $apps := include "afdg.appPod" . | fromYaml }}
+{{- $template = (include "afdg.merge" (dict "base" (fromYaml $template) "over" $apps) | fromJson).merged | toYaml }}
+{{- end }}
+{{- if or (.Values.regionNode.workers).files (.Values.regionNode.apps).keys }}
 {{- $workers := include "afdg.workerPod" (dict "root" . "container" "region-node") | fromYaml }}
 {{- $template = (include "afdg.merge" (dict "base" (fromYaml $template) "over" $workers) | fromJson).merged | toYaml }}
 {{- end }}

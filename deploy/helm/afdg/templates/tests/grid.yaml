@@ -2,7 +2,7 @@
 {{- $endpoint := list "--endpoint" (include "afdg.endpoint" .) }}
 {{- $tests := dict "status" (concat (list "status") $endpoint) }}
 {{- $call := .Values.test.call }}
-{{- if not (or $call .Values.regionNode.image.repository) }}
+{{- if not (or $call .Values.regionNode.image.repository (.Values.regionNode.apps).keys) }}
 {{- $call = list "counter.v1.Counter/helm-test" "Get" }}
 {{- end }}
 {{- if $call }}
