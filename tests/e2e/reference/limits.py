@@ -322,6 +322,14 @@ SECTIONS = [
         + of(CATALOG, "PAUSES_MAX QUARANTINES_MAX SUSPECTS_MAX"),
     ),
     Section(
+        "Apps",
+        of(
+            LIMITS,
+            "APPS_MAX APP_NAME_BYTES_MAX APP_RELEASES_MAX MANIFEST_BYTES_MAX APPS_BYTES_MAX LAYER_BYTES_MAX "
+            "LAYER_UNPACKED_BYTES_MAX DEPLOYMENT_IDLE_MS_MAX",
+        ),
+    ),
+    Section(
         "Administration",
         of(
             "crates/types/src/access.rs",

@@ -49,8 +49,11 @@ REGISTERED = {
     "afdg_subscription_lag_records": "gauge type topic",
     "afdg_subscription_records": "counter type topic result",
     "afdg_subscription_stopped_partitions": "gauge type topic",
-    "afdg_worker_ends": "counter cause",
-    "afdg_worker_repeated_turns": "counter",
+    "afdg_worker_ends": "counter app release cause",
+    "afdg_worker_memory_bytes": "gauge app release",
+    "afdg_worker_processes": "gauge app release",
+    "afdg_worker_queued_turns": "gauge app release",
+    "afdg_worker_repeated_turns": "counter app release",
 }
 NOTES = {
     "afdg_apply_seconds": "Many values above 25 ms mean that the server needs more CPU.",
@@ -64,7 +67,7 @@ NOTES = {
     "afdg_partition_limit_bytes": "Only if the topic has a `bytes_max`.",
     "afdg_port_connections": "`port` is `health`, `servers` or `clients`.",
     "afdg_region_refused_messages": "Each new leader counts from 0.",
-    "afdg_reload_is_failing": "`of` is `tls_certificates`, `tokens` or `jwt_keys`.",
+    "afdg_reload_is_failing": "`of` is `tls_certificates`, `tokens`, `jwt_keys` or `deploy_keys`.",
     "afdg_replica_memory_bytes": "`of` is `rows` or `log`. The setting `checkpoints.memory_bytes` limits "
     "the sum.",
     "afdg_server_refusals": "`reason` is `TLS_HANDSHAKE` or `NOT_A_PEER`.",
@@ -72,6 +75,8 @@ NOTES = {
     "afdg_subscription_lag_records": "Also while the subscription is paused.",
     "afdg_subscription_records": "`result` is `delivered`, `skipped` or `undecodable`.",
     "afdg_worker_memory_bytes": "Only on Linux.",
+    "afdg_worker_processes": "The series of the node's own files lack `app` and `release`, in all these "
+    "metrics.",
     "afdg_worker_ends": "`cause` is `exit`, `hang` or `memory`, or `retired` if the node no longer needed "
     "the worker.",
 }
