@@ -37,15 +37,28 @@ def write_afdg(archive: Path, program: Path, tag: str) -> None:
 
 
 def write_project(archive: Path, program: Path, project: Path, name: str) -> None:
-    """Writes an image like that of a Python project's Dockerfile, from this Python and the checkout's SDK."""
+    """Writes an image like that of a Python project's Dockerfile."""
+    entry_point = re.findall(r"^ENTRYPOINT (.*)", (project / "Dockerfile").read_text(), re.MULTILINE)[-1]
+    _write_with_python(archive, program, name, json.loads(entry_point), project)
+
+
+def write_apps(archive: Path, program: Path, name: str) -> None:
+    """Writes an image like the target `apps` of deploy/Dockerfile, without Node."""
+    stage = (tools.ROOT / "deploy/Dockerfile").read_text().partition(" AS apps\n")[2]
+    _write_with_python(archive, program, name, json.loads(re.findall(r"ENTRYPOINT (.*)", stage)[0]))
+
+
+def _write_with_python(
+    archive: Path, program: Path, name: str, entry_point: list[str], project: Path | None = None
+) -> None:
+    """The image has this Python and the checkout's SDK."""
     standard = Path(sysconfig.get_path("stdlib"))
     home = f"usr/local/lib/{standard.name}"
     folders = {
         home: standard,
         f"{home}/site-packages/afdg": tools.ROOT / "sdk/python/afdg",
         f"{home}/site-packages/msgspec": Path(sysconfig.get_path("platlib"), "msgspec"),
-        "project": project,
-    }
+    } | ({"project": project} if project else {})
     omitted = {"site-packages", "test", "idlelib", "vendor"}
     data = {
         f"{target}/{file.relative_to(folder)}": file
@@ -61,10 +74,8 @@ def write_project(archive: Path, program: Path, project: Path, name: str) -> Non
         stripped = Path(work, "afdg")
         subprocess.run(["strip", "-o", stripped, program], check=True)
         programs = {"usr/local/bin/afdg": stripped, "usr/local/bin/python3": Path(sys.executable).resolve()}
-        entry_point = re.findall(r"^ENTRYPOINT (.*)", (project / "Dockerfile").read_text(), re.MULTILINE)[-1]
-        _write(
-            archive, name, programs | _of_machine("sh"), json.loads(entry_point), data=data, start="/project"
-        )
+        start = "/project" if project else "/var/lib/afdg"
+        _write(archive, name, programs | _of_machine("sh", "getconf"), entry_point, data=data, start=start)
 
 
 def write_kcat(archive: Path) -> None:
