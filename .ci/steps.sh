@@ -429,9 +429,10 @@ step_long_install() {
 }
 
 # Needs root and cgroups v1.
-step_in_parts 7 long kubernetes 900 "the chart on a real Kubernetes"
+step_in_parts 8 long kubernetes 900 "the chart on a real Kubernetes"
 step_kubernetes() {
-  optimized_part "$1" kubernetes kubernetes disturbances updates 'test_installation or jobs' rollbacks test_project conventions
+  optimized_part "$1" kubernetes kubernetes disturbances updates 'test_installation or jobs' rollbacks test_project conventions \
+    test_apps
 }
 
 step long fuzz-build 900 "the decoders, with libFuzzer"

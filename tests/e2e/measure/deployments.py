@@ -1,7 +1,7 @@
 """Measures deployments on three nodes with default settings, and an app's updates against those of --worker.
 
-Each deployment is timed from the start of the command to its end. A new layer of numpy and pandas is installed
-with an empty cache of uv, and its packages are imported while the code loads.
+Each deployment is timed from the start of the command to its end. A new layer of numpy and pandas is
+installed with an empty cache of uv, and its packages are imported while the code loads.
 """
 
 import json

@@ -63,8 +63,8 @@ def test_a_project_of_uv_is_installed_without_its_development_packages(afdg: Pat
     grid = create_grid(afdg)
     app = App(grid, scratch / "shop")
     (app.folder / "pyproject.toml").write_text(
-        '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\ndependencies = ["six==1.16.0"]\n'
-        '[dependency-groups]\ndev = ["iniconfig"]\n'
+        '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\n'
+        'dependencies = ["six==1.16.0"]\n[dependency-groups]\ndev = ["iniconfig"]\n'
     )
     subprocess.run(["uv", "lock", "--quiet"], cwd=app.folder, check=True)
     app.edit(app.file, {"pass  # While it loads.": "import six; os.environ['SIX'] = six.__version__"})

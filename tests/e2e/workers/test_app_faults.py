@@ -95,7 +95,7 @@ def test_deployments_and_rollbacks_under_load_fail_no_call_and_leave_nothing(
 
 @contextlib.contextmanager
 def counting_proxy(target: str, passed: int, reached: threading.Event) -> Iterator[str]:
-    """Relays one connection. Once it has passed on a request after the first `passed`, it drops all answers."""
+    """Relays one connection, but only the answers to its first `passed` requests."""
 
     def relay(client: socket.socket, server: socket.socket) -> None:
         with contextlib.suppress(OSError), client.makefile("rb") as frames:

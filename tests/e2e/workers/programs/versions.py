@@ -1,4 +1,4 @@
-"""Two apps have a copy of this file, with their names swapped. Each reports its own numpy, and the other's."""
+"""Two apps have a copy of this file, with their names swapped. Each reports both versions of numpy."""
 
 import numpy
 
