@@ -11,13 +11,14 @@ use afdg_proto::{
             agents_client::AgentsClient,
         },
         internal::{
-            AnnounceRequest, AnnounceResponse, AppsResponse, ChangeAppRequest, ChangeDefinitionsRequest,
+            AnnounceRequest, AnnounceResponse, ChangeAppRequest, ChangeAppResponse, ChangeDefinitionsRequest,
             ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
             DeclareResponse, Forwarded, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest,
-            NoteCrashResponse, ReadAppsRequest, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
-            ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
-            RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RestoreAppsRequest, RouteNode,
-            RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod, WatchRequest,
+            NoteCrashResponse, ReadAppsRequest, ReadAppsResponse, ReadClockRequest, ReadClockResponse,
+            ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
+            RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse,
+            RestoreAppsRequest, RestoreAppsResponse, RouteNode, RouteRegion, RoutingTable, SlotSpan,
+            TypeDescriptor, TypeMethod, WatchRequest,
             catalog_server::{Catalog, CatalogServer},
             outcome,
         },
@@ -137,15 +138,18 @@ impl Catalog for FakeCatalog {
         Err(Status::unimplemented("not in this test"))
     }
 
-    async fn change_app(&self, _: Request<ChangeAppRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn change_app(&self, _: Request<ChangeAppRequest>) -> Result<Response<ChangeAppResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 
-    async fn restore_apps(&self, _: Request<RestoreAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn restore_apps(
+        &self,
+        _: Request<RestoreAppsRequest>,
+    ) -> Result<Response<RestoreAppsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 
-    async fn read_apps(&self, _: Request<ReadAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn read_apps(&self, _: Request<ReadAppsRequest>) -> Result<Response<ReadAppsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

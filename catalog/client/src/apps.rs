@@ -7,7 +7,7 @@ use crate::{
     nodes::stub,
 };
 use afdg_proto::pb::internal::{
-    AppsResponse, BackedUpApps, ChangeAppRequest, ReadAppsRequest, RestoreAppsRequest,
+    BackedUpApps, ChangeAppRequest, ReadAppsRequest, ReadAppsResponse, RestoreAppsRequest,
 };
 use afdg_types::{GridError, Reason, apps::Apps};
 use futures::{FutureExt, future::BoxFuture};
@@ -24,7 +24,7 @@ impl CatalogClient {
             let request = request.clone();
             async move { stub(channel).change_app(request).await }
         })
-        .map(|response| decode(&response?))
+        .map(|response| decode(&response?.apps))
         .boxed()
     }
 
@@ -44,7 +44,7 @@ impl CatalogClient {
 
     /// Returns all apps. Linearizable, unlike the routes.
     pub async fn read_apps(&self, within: Duration) -> Result<Apps, GridError> {
-        decode(&self.ask_for_apps(ReadAppsRequest { for_backup: false }, within).await?)
+        decode(&self.ask_for_apps(ReadAppsRequest { for_backup: false }, within).await?.apps)
     }
 
     /// Returns the kept releases with their types, or `None` if there are none. Linearizable.
@@ -56,12 +56,12 @@ impl CatalogClient {
         &self,
         request: ReadAppsRequest,
         within: Duration,
-    ) -> BoxFuture<'_, Result<AppsResponse, GridError>> {
+    ) -> BoxFuture<'_, Result<ReadAppsResponse, GridError>> {
         let ask = move |channel| async move { stub(channel).read_apps(request).await };
         self.ask_leader(within, READ_LIMIT, Repeat::Always, ask).boxed()
     }
 }
 
-fn decode(response: &AppsResponse) -> Result<Apps, GridError> {
-    Apps::decode(&response.apps).map_err(|error| GridError::new(Reason::Internal, error.to_string()))
+fn decode(apps: &[u8]) -> Result<Apps, GridError> {
+    Apps::decode(apps).map_err(|error| GridError::new(Reason::Internal, error.to_string()))
 }

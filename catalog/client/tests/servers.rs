@@ -5,13 +5,13 @@
 use afdg_catalog_client::{Accepted, CatalogClient, NodeReport, Registration};
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, AppsResponse, CatalogAddress, ChangeAppRequest,
+        AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeAppRequest, ChangeAppResponse,
         ChangeDefinitionsRequest, ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse,
         DeclareRequest, DeclareResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest,
-        NoteCrashResponse, ReadAppsRequest, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
-        ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
-        RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RestoreAppsRequest, RoutingTable,
-        WatchRequest,
+        NoteCrashResponse, ReadAppsRequest, ReadAppsResponse, ReadClockRequest, ReadClockResponse,
+        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
+        RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse,
+        RestoreAppsRequest, RestoreAppsResponse, RoutingTable, WatchRequest,
         catalog_server::{Catalog, CatalogServer},
     },
     peer_auth::{PeerToken, PeersOnly},
@@ -114,15 +114,18 @@ impl Catalog for Part {
         Err(Status::unimplemented("not in this test"))
     }
 
-    async fn change_app(&self, _: Request<ChangeAppRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn change_app(&self, _: Request<ChangeAppRequest>) -> Result<Response<ChangeAppResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 
-    async fn restore_apps(&self, _: Request<RestoreAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn restore_apps(
+        &self,
+        _: Request<RestoreAppsRequest>,
+    ) -> Result<Response<RestoreAppsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 
-    async fn read_apps(&self, _: Request<ReadAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn read_apps(&self, _: Request<ReadAppsRequest>) -> Result<Response<ReadAppsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

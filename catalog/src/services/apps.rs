@@ -4,7 +4,8 @@ use super::{Core, nodes::agent_type};
 use crate::table::describe;
 use afdg_catalog_machine::{CatalogState, ChangeApp, Command, Reply, RestoreApps};
 use afdg_proto::pb::internal::{
-    AppsResponse, BackedUpApps, ChangeAppRequest, ReadAppsRequest, RestoreAppsRequest,
+    BackedUpApps, ChangeAppRequest, ChangeAppResponse, ReadAppsRequest, ReadAppsResponse, RestoreAppsRequest,
+    RestoreAppsResponse,
 };
 use afdg_runtime::Clock;
 use afdg_types::{
@@ -13,16 +14,19 @@ use afdg_types::{
 };
 
 impl Core {
-    pub(super) async fn change_app(&self, request: ChangeAppRequest) -> Result<AppsResponse, GridError> {
+    pub(super) async fn change_app(&self, request: ChangeAppRequest) -> Result<ChangeAppResponse, GridError> {
         let ChangeAppRequest { actor, reason, app, change, types } = request;
         let change = AppChange::decode(&change).map_err(|error| GridError::malformed("change", error))?;
         let types = types.into_iter().map(agent_type).collect();
         self.confirm_lead().await?;
         let command = ChangeApp { actor, reason, app, change, types, at_ms: self.clock.now_ms() };
-        self.propose_for_apps(&Command::ChangeApp(command)).await
+        Ok(ChangeAppResponse { apps: self.propose_for_apps(&Command::ChangeApp(command)).await? })
     }
 
-    pub(super) async fn restore_apps(&self, request: RestoreAppsRequest) -> Result<AppsResponse, GridError> {
+    pub(super) async fn restore_apps(
+        &self,
+        request: RestoreAppsRequest,
+    ) -> Result<RestoreAppsResponse, GridError> {
         let RestoreAppsRequest { actor, reason, backup, dry_run } = request;
         let BackedUpApps { apps, types } = backup.unwrap_or_default();
         let apps = Apps::decode(&apps).map_err(|error| GridError::malformed("apps", error))?;
@@ -30,25 +34,27 @@ impl Core {
         self.confirm_lead().await?;
         let command =
             Command::RestoreApps(RestoreApps { actor, reason, apps, types, at_ms: self.clock.now_ms() });
-        if !dry_run {
-            return self.propose_for_apps(&command).await;
+        if dry_run {
+            self.state().after(u64::MAX, command).map_err(|refusal| self.refused(&refusal))?;
+        } else {
+            self.propose_for_apps(&command).await?;
         }
-        self.state().after(u64::MAX, command).map_err(|refusal| self.refused(&refusal))?;
-        Ok(AppsResponse::default())
+        Ok(RestoreAppsResponse {})
     }
 
-    pub(super) async fn read_apps(&self, request: ReadAppsRequest) -> Result<AppsResponse, GridError> {
+    pub(super) async fn read_apps(&self, request: ReadAppsRequest) -> Result<ReadAppsResponse, GridError> {
         self.confirm_lead().await?;
         let state = self.state();
         check_format_version(state.format_version())?;
         let backup = request.for_backup.then(|| for_backup(&state)).transpose()?.flatten();
-        Ok(AppsResponse { apps: encode(&state.apps)?, backup })
+        Ok(ReadAppsResponse { apps: encode(&state.apps)?, backup })
     }
 
-    async fn propose_for_apps(&self, command: &Command) -> Result<AppsResponse, GridError> {
+    /// Returns the encoded apps after the command.
+    async fn propose_for_apps(&self, command: &Command) -> Result<bytes::Bytes, GridError> {
         check_format_version(self.state().format_version())?;
         match self.propose(command).await? {
-            Reply::AppsChanged(apps) => Ok(AppsResponse { apps: encode(&apps)?, backup: None }),
+            Reply::AppsChanged(apps) => encode(&apps),
             reply => Err(GridError::new(Reason::Internal, format!("a change of apps ended as {reply:?}"))),
         }
     }

@@ -13,13 +13,14 @@ use afdg_catalog_machine::{
 };
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, AppsResponse, ChangeAppRequest, ChangeDefinitionsRequest,
+        AnnounceRequest, AnnounceResponse, ChangeAppRequest, ChangeAppResponse, ChangeDefinitionsRequest,
         ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
         DeclareResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse,
-        ProcessReport, ReadAppsRequest, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
-        ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
-        RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RestoreAppsRequest, RoutingTable,
-        TypeDescriptor, WatchRequest, catalog_server::Catalog,
+        ProcessReport, ReadAppsRequest, ReadAppsResponse, ReadClockRequest, ReadClockResponse,
+        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
+        RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse,
+        RestoreAppsRequest, RestoreAppsResponse, RoutingTable, TypeDescriptor, WatchRequest,
+        catalog_server::Catalog,
     },
     status::of_grid_error,
     versions::versions_from_wire,
@@ -349,7 +350,10 @@ impl Catalog for NodesService {
         declared.map(|()| Response::new(DeclareResponse {})).map_err(|error| of_grid_error(&error))
     }
 
-    async fn change_app(&self, request: Request<ChangeAppRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn change_app(
+        &self,
+        request: Request<ChangeAppRequest>,
+    ) -> Result<Response<ChangeAppResponse>, Status> {
         let response = self.core.change_app(request.into_inner()).await;
         response.map(Response::new).map_err(|error| of_grid_error(&error))
     }
@@ -357,12 +361,15 @@ impl Catalog for NodesService {
     async fn restore_apps(
         &self,
         request: Request<RestoreAppsRequest>,
-    ) -> Result<Response<AppsResponse>, Status> {
+    ) -> Result<Response<RestoreAppsResponse>, Status> {
         let response = self.core.restore_apps(request.into_inner()).await;
         response.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
-    async fn read_apps(&self, request: Request<ReadAppsRequest>) -> Result<Response<AppsResponse>, Status> {
+    async fn read_apps(
+        &self,
+        request: Request<ReadAppsRequest>,
+    ) -> Result<Response<ReadAppsResponse>, Status> {
         let response = self.core.read_apps(request.into_inner()).await;
         response.map(Response::new).map_err(|error| of_grid_error(&error))
     }

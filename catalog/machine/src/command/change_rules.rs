@@ -91,14 +91,14 @@ mod tests {
         assert_eq!(own.format_version(), 12);
         assert_frozen(own, "011403616e6e0377687908636572743a616e6e00012a060174000080d095ffbc31");
         let names = || "t".to_owned();
-        for (variant, allows) in [
-            (3, Permission::Publish(names())),
-            (4, Permission::Read(names())),
-            (5, Permission::Join(names())),
-            (7, Permission::Deploy(names())),
+        for (variant, version, allows) in [
+            (3, 7, Permission::Publish(names())),
+            (4, 7, Permission::Read(names())),
+            (5, 7, Permission::Join(names())),
+            (7, 19, Permission::Deploy(names())),
         ] {
             let command = of(RuleChange::Add(AccessRule { who: "*".to_owned(), allows }));
-            assert_eq!(command.format_version(), 7);
+            assert_eq!(command.format_version(), version);
             assert_frozen(
                 command,
                 &format!("011403616e6e0377687908636572743a616e6e00012a0{variant}017480d095ffbc31"),

@@ -4,13 +4,13 @@ use super::{
     npm,
     project::Project,
     python,
-    source::{Files, files_of},
+    source::{Files, files_of, is_private, small_content},
 };
 use crate::{
     failure::{Usage, tell, tell_prose, usage},
     output::{bytes, counted},
 };
-use afdg_releases::{Dependencies, Language, Platform, digest_of, pack};
+use afdg_releases::{Dependencies, Language, Platform, SigningKey, digest_of, pack};
 use anyhow::bail;
 use data_encoding::HEXLOWER;
 use ignore::WalkBuilder;
@@ -77,7 +77,11 @@ impl Plan {
     }
 
     /// Returns `None` if there are no packages.
-    pub async fn build(&self, project: &Project) -> anyhow::Result<Option<(Dependencies, Vec<u8>)>> {
+    pub async fn build(
+        &self,
+        project: &Project,
+        key: &SigningKey,
+    ) -> anyhow::Result<Option<(Dependencies, Vec<u8>)>> {
         let (scratch, mut platform) =
             (tempfile::Builder::new().prefix("afdg-deploy-").tempdir()?, self.platform.clone());
         let folder = match &self.origin {
@@ -93,7 +97,7 @@ impl Plan {
                 }
             }
         };
-        let files = if folder.exists() { packages_in(&folder, project.language)? } else { Files::new() };
+        let files = if folder.exists() { packages_in(&folder, project.language, key)? } else { Files::new() };
         if files.is_empty() {
             return Ok(None);
         }
@@ -108,21 +112,26 @@ impl Plan {
 }
 
 /// Leaves out the SDK and its program, which come from the node, and the files that differ between installations.
-fn packages_in(folder: &Path, language: Language) -> Result<Files, Usage> {
+fn packages_in(folder: &Path, language: Language, key: &SigningKey) -> Result<Files, Usage> {
     let mut walk = WalkBuilder::new(folder);
     walk.standard_filters(false).filter_entry(move |entry| {
         let (name, is_on_top) = (&*entry.file_name().to_string_lossy(), entry.depth() == 1);
-        !match language {
-            Language::Python => {
-                name == "__pycache__"
-                    || (is_on_top && (matches!(name, "afdg" | "bin" | ".lock") || name.starts_with("afdg-")))
+        // A linked package is a project folder.
+        !is_private(name)
+            && !match language {
+                Language::Python => {
+                    name == "__pycache__"
+                        || (is_on_top
+                            && (matches!(name, "afdg" | "bin" | ".lock") || name.starts_with("afdg-")))
+                }
+                Language::TypeScript => {
+                    name == ".bin" || (is_on_top && (name == ".package-lock.json" || npm::is_of_sdk(name)))
+                }
             }
-            Language::TypeScript => {
-                name == ".bin" || (is_on_top && (name == ".package-lock.json" || npm::is_of_sdk(name)))
-            }
-        }
     });
-    files_of(&mut walk, folder)
+    let mut files = files_of(&mut walk, folder)?;
+    files.retain(|_, path| !small_content(path).is_some_and(|content| key.is_in(&content)));
+    Ok(files)
 }
 
 /// Runs a package manager, and returns its output. An error has what it has printed.
@@ -142,4 +151,24 @@ pub(super) async fn run(command: &mut Command, advice_if_missing: &str) -> anyho
         );
     }
     Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{fs, os::unix::fs::symlink};
+
+    #[test]
+    fn a_linked_package_brings_no_secrets() {
+        let (folder, key) = (tempfile::tempdir().unwrap(), SigningKey::generate().unwrap());
+        let (linked, modules) = (folder.path().join("common"), folder.path().join("node_modules"));
+        fs::create_dir_all(linked.join(".git")).and_then(|()| fs::create_dir(&modules)).unwrap();
+        for name in ["index.js", ".env", ".env.local", ".npmrc", ".git/config"] {
+            fs::write(linked.join(name), "").unwrap();
+        }
+        fs::write(linked.join("deploy.key"), key.to_pem()).unwrap();
+        symlink(&linked, modules.join("common")).unwrap();
+        let files = packages_in(&modules, Language::TypeScript, &key).unwrap();
+        assert_eq!(Vec::from_iter(files.keys()), [Path::new("common/index.js")]);
+    }
 }

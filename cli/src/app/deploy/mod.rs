@@ -98,7 +98,7 @@ pub async fn run(args: DeployArgs, output: &mut Output) -> anyhow::Result<u8> {
     let opened = loop {
         let dependencies = match kept.take() {
             Some(kept) => Some(kept),
-            None => plan.build(&project).await?.map(|(built, content)| {
+            None => plan.build(&project, &key).await?.map(|(built, content)| {
                 layers.insert(built.archive.digest.to_vec(), content.into());
                 built
             }),
@@ -126,7 +126,8 @@ async fn platform(client: &Client, app: &str, timeout: Duration) -> anyhow::Resu
     });
     let found =
         insist(client, (&format!("deploy {app}"), &mut Waiting::begin(timeout)), &request, send).await?;
-    let afdg_proto::pb::admin::Platform { system, processor, libc, libc_version, python, node } = found;
+    let afdg_proto::pb::admin::Platform { system, processor, libc, libc_version, python, node } =
+        found.platform.unwrap_or_default();
     Ok(Platform { system, processor, libc, libc_version, python, node })
 }
 

@@ -9,19 +9,9 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// Files with credentials, and folders of tools. They are left out even if `.gitignore` lacks them.
-const NEVER: [&str; 10] = [
-    ".DS_Store",
-    ".envrc",
-    ".git",
-    ".hg",
-    ".netrc",
-    ".npmrc",
-    ".pypirc",
-    ".svn",
-    "__pycache__",
-    "node_modules",
-];
+/// Files with credentials, and histories. No layer has them, even if `.gitignore` lacks them.
+const PRIVATE: [&str; 8] = [".env", ".envrc", ".git", ".hg", ".netrc", ".npmrc", ".pypirc", ".svn"];
+const OF_TOOLS: [&str; 3] = [".DS_Store", "__pycache__", "node_modules"];
 /// Larger files are not searched for keys.
 const KEY_FILE_BYTES_MAX: u64 = 256 * 1024;
 
@@ -80,19 +70,31 @@ pub(super) fn files_of(walk: &mut WalkBuilder, root: &Path) -> Result<Files, Usa
     Ok(files)
 }
 
+pub(super) fn is_private(name: &str) -> bool {
+    PRIVATE.contains(&name) || name.starts_with(".env.")
+}
+
 fn is_never_source(entry: &DirEntry) -> bool {
     let (name, path) = (entry.file_name().to_string_lossy(), entry.path());
     let is_file = entry.file_type().is_some_and(|kind| kind.is_file());
-    let is_dotenv = name == ".env" || name.starts_with(".env.") || (is_file && name.ends_with(".env"));
     // The SDK comes from the node.
     let is_sdk = name.starts_with("afdg-") && [".whl", ".tgz"].iter().any(|end| name.ends_with(end));
-    NEVER.contains(&&*name) || is_dotenv || is_sdk || (!is_file && path.join("pyvenv.cfg").exists())
+    is_private(&name)
+        || (is_file && name.ends_with(".env"))
+        || OF_TOOLS.contains(&&*name)
+        || is_sdk
+        || (!is_file && path.join("pyvenv.cfg").exists())
+}
+
+/// Returns the content of a file that is small enough to be searched for keys.
+pub(super) fn small_content(path: &Path) -> Option<Vec<u8>> {
+    let is_small = path.metadata().is_ok_and(|metadata| metadata.len() <= KEY_FILE_BYTES_MAX);
+    is_small.then(|| std::fs::read(path).ok()).flatten()
 }
 
 /// Finds the signing key under any name, and other private keys by their usual names.
 fn has_key(path: &Path, key: &SigningKey) -> bool {
-    let is_small = path.metadata().is_ok_and(|metadata| metadata.len() <= KEY_FILE_BYTES_MAX);
-    let Some(content) = is_small.then(|| std::fs::read(path).ok()).flatten() else { return false };
+    let Some(content) = small_content(path) else { return false };
     let text = afdg_text::decode_lossy(&content).unwrap_or_default();
     let is_key_file =
         path.extension().is_some_and(|end| end == "key" || end == "pem") && text.contains("PRIVATE KEY-----");

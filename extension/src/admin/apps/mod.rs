@@ -20,9 +20,9 @@ use afdg_catalog_client::CatalogClient;
 use afdg_proto::pb::{
     admin::{
         AdvanceDeploymentRequest, AdvanceDeploymentResponse, DescribeAppRequest, DescribeAppResponse,
-        GetPlatformRequest, ListAppsRequest, ListAppsResponse, OpenDeploymentRequest, OpenDeploymentResponse,
-        Platform, RemoveAppRequest, RemoveAppResponse, RetireReleaseRequest, RetireReleaseResponse,
-        UploadPieceRequest, UploadPieceResponse, apps_server,
+        GetPlatformRequest, GetPlatformResponse, ListAppsRequest, ListAppsResponse, OpenDeploymentRequest,
+        OpenDeploymentResponse, RemoveAppRequest, RemoveAppResponse, RetireReleaseRequest,
+        RetireReleaseResponse, UploadPieceRequest, UploadPieceResponse, apps_server,
     },
     internal::ChangeAppRequest,
 };
@@ -68,8 +68,12 @@ impl apps_server::Apps for AppsAdmin {
         reply(self.work(&request, &request.get_ref().app, Access::check_know_app)?.describe().await)
     }
 
-    async fn get_platform(&self, request: Request<GetPlatformRequest>) -> Result<Response<Platform>, Status> {
-        reply(self.work(&request, &request.get_ref().app, Access::check_deploy)?.platform().await)
+    async fn get_platform(
+        &self,
+        request: Request<GetPlatformRequest>,
+    ) -> Result<Response<GetPlatformResponse>, Status> {
+        let work = self.work(&request, &request.get_ref().app, Access::check_deploy)?;
+        reply(work.platform().await.map(|platform| GetPlatformResponse { platform: Some(platform) }))
     }
 
     async fn open_deployment(
