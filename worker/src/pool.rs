@@ -36,6 +36,8 @@ const SPARES_MAX: usize = suspects::PERMITS + 1;
 const UNUSABLE_MAX: usize = 4;
 /// Number of turns of one agent type that wait at the shared workers. Those of other types pass all its further ones.
 const WAITING_PER_TYPE: usize = 8;
+/// A worker that ends sooner, without being asked for a seat, delays the start of the next one.
+const EARLY_END: Duration = Duration::from_secs(2);
 const FAILED_STARTS_MAX: u32 = 5;
 const START_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -84,6 +86,8 @@ struct State {
     workers: Vec<Arc<Worker>>,
     wants_spare: bool,
     is_retired: bool,
+    /// Number of workers of a release that have ended early since a turn has last looked for a seat.
+    early_ends: u32,
 }
 
 impl State {
@@ -202,7 +206,9 @@ impl Pool {
 
     /// Returns the usable shared worker with the most free seats.
     fn emptiest(&self) -> Option<Arc<Worker>> {
-        self.state().usable(false).max_by_key(|worker| worker.free_seats()).cloned()
+        let mut state = self.state();
+        state.early_ends = 0;
+        state.usable(false).max_by_key(|worker| worker.free_seats()).cloned()
     }
 
     /// Starts the workers that are missing, until the pool is retired.
@@ -214,7 +220,8 @@ impl Pool {
                 && let Some(is_spare) = self.missing(starting)
             {
                 starting[usize::from(is_spare)] += 1;
-                starts.push(async move { (is_spare, self.start_worker(failures).await) });
+                let setbacks = if is_spare { failures } else { failures.max(self.state().early_ends) };
+                starts.push(async move { (is_spare, self.start_worker(setbacks).await) });
             }
             if self.state().is_retired {
                 return;
@@ -295,8 +302,14 @@ impl Pool {
         self.tasks.spawn(async move {
             let Shared { options, counters, .. } = &*pool.shared;
             let supervisor = Supervisor { worker: &worker, options, counters, on_change: &|| pool.notify() };
+            let since = Instant::now();
             supervisor.run(started, &pool.stop).await;
-            pool.state().workers.retain(|other| !Arc::ptr_eq(other, &worker));
+            let is_early = pool.shared.release.is_some() && !is_spare && since.elapsed() < EARLY_END;
+            {
+                let mut state = pool.state();
+                state.early_ends = state.early_ends.saturating_add(is_early.into());
+                state.workers.retain(|other| !Arc::ptr_eq(other, &worker));
+            }
             pool.notify();
         });
     }

@@ -113,7 +113,8 @@ pub(crate) async fn start(
     let (input, output) = socket.into_split();
     let mut input = Frames::new(input);
     input.release = log;
-    process.share = release.map(|release| release.budget.share(options.memory_mib));
+    process.share =
+        release.map(|release| release.budget.share(options.memory_mib, release.is_on_trial.clone()));
     let timeout = release.map_or(START_TIMEOUT, |_| options.hang * RELEASE_START_HANGS);
     let loaded = tokio::select! {
         hello = input.hello() => hello,

@@ -3,7 +3,12 @@
 use crate::budget::MemoryBudget;
 use afdg_runtime::handler_log::ReleaseLog;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, ffi::OsString, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 /// The variables of the node that releases get too. They find programs, libraries, certificates and proxies.
 const INHERITED: [&str; 21] = [
@@ -41,6 +46,8 @@ pub struct ReleaseSetup {
     /// The app's `env` and its secrets. A change applies to the workers that start afterwards.
     pub variables: Mutex<BTreeMap<String, String>>,
     pub budget: MemoryBudget,
+    /// The release is being deployed, and handles no new messages yet.
+    pub is_on_trial: Arc<AtomicBool>,
 }
 
 impl ReleaseSetup {

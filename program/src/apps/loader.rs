@@ -173,11 +173,12 @@ impl ReleaseLoader for Loader {
             .map_or_else(|| folder.with_extension("none"), |packages| self.cache.content_of(&packages));
         let above_site = site.parent().unwrap_or(&site).to_owned();
         let variables = Mutex::new(secrets::variables(self.secrets.clone(), &settings).await?);
-        let setup = Arc::new(ReleaseSetup { log, interpreter, site, variables, budget: self.budget.clone() });
+        let (budget, is_on_trial) = (self.budget.clone(), Arc::new((staffing == Staffing::Trial).into()));
+        let setup = Arc::new(ReleaseSetup { log, interpreter, site, variables, budget, is_on_trial });
         let default = WorkerOptions::new(settings.files.iter().map(|file| folder.join(file)).collect());
         let options = WorkerOptions {
             proto: settings.proto.as_ref().map_or(default.proto.clone(), |proto| folder.join(proto)),
-            count: count_of(staffing, &settings),
+            count: count_of(staffing, &settings, &self.budget),
             memory_mib: settings.memory_mib,
             hang: self.hang,
             ..default

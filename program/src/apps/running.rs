@@ -8,9 +8,14 @@ use afdg_agent::{
 use afdg_region_node::apps::{RunningRelease, Staffing};
 use afdg_releases::{DeployKeys, Settings};
 use afdg_types::apps::Release;
-use afdg_worker::{ReleaseSetup, Reloaded, Workers};
+use afdg_worker::{MemoryBudget, ReleaseSetup, Reloaded, Workers};
 use futures::future::BoxFuture;
-use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::{sync::watch, time::sleep};
 use tracing::Level;
 
@@ -27,8 +32,13 @@ pub(super) struct Running {
     pub secrets: Option<PathBuf>,
 }
 
-pub(super) fn count_of(staffing: Staffing, settings: &Settings) -> usize {
-    if staffing == Staffing::Full { settings.workers as usize } else { 1 }
+pub(super) fn count_of(staffing: Staffing, settings: &Settings, budget: &MemoryBudget) -> usize {
+    let all_mib = settings.memory_mib * settings.workers * settings.files.len() as u64;
+    match staffing {
+        Staffing::Full => settings.workers as usize,
+        Staffing::Trial if budget.has_room_for(all_mib) => settings.workers as usize,
+        Staffing::Trial | Staffing::One => 1,
+    }
 }
 
 impl Running {
@@ -82,7 +92,11 @@ impl Running {
 #[async_trait]
 impl RunningRelease for Running {
     fn set_staffing(&self, staffing: Staffing) {
-        self.workers.set_count(count_of(staffing, &self.settings));
+        self.setup.is_on_trial.store(staffing == Staffing::Trial, Ordering::Relaxed);
+        // A trial keeps the workers that the release has.
+        if staffing != Staffing::Trial {
+            self.workers.set_count(count_of(staffing, &self.settings, &self.setup.budget));
+        }
     }
 
     async fn failed(&self) -> String {

@@ -96,9 +96,12 @@ impl Program {
     pub fn with_apps(&self, apps: &Apps) -> Self {
         let mut deployed: HashMap<String, DeployedType> = HashMap::default();
         for app in apps.by_name.values() {
-            for name in app.deployment.iter().flat_map(|open| &open.release.types) {
+            let Some(release) = app.deployment.as_ref().map(|open| &open.release) else { continue };
+            // An app that adopts a type skips the numbers of its versions.
+            let last_number = app.last_number.max(release.number.saturating_sub(1));
+            for name in &release.types {
                 // Until the app owns the type, another one may.
-                let staged = DeployedType { last_number: app.last_number, ..DeployedType::default() };
+                let staged = DeployedType { last_number, ..DeployedType::default() };
                 deployed.entry(name.clone()).or_insert(staged).is_staged = true;
             }
         }

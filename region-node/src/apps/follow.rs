@@ -56,15 +56,22 @@ impl Follower {
     async fn run(self) {
         let (mut routes, mut of_peers) =
             (self.here.routes.clone(), self.here.hosted.apps_of_peers.subscribe());
-        let (mut followed, mut last_heard) = (None, 0);
+        let (mut in_routes, mut last_heard, mut from_peers) = (None, 0, 0);
         loop {
             let now = Arc::clone(&routes.borrow_and_update());
-            if now.cluster_id.is_some() && followed.replace(now.apps.revision) != Some(now.apps.revision) {
-                self.follow(&now.apps, &now).await;
+            let revision = now.cluster_id.is_some().then_some(now.apps.revision);
+            if revision.is_some() && revision != in_routes {
+                // Routes that catch up must not undo what peers have told. Only those of a rebuilt catalog go back.
+                if revision < in_routes || revision >= Some(from_peers) {
+                    from_peers = 0;
+                    self.follow(&now.apps, &now).await;
+                }
+                in_routes = revision;
             }
             let heard = Arc::clone(&of_peers.borrow_and_update());
             let is_new = std::mem::replace(&mut last_heard, heard.revision) != heard.revision;
             if is_new && heard.revision > self.here.hosted.code().apps.revision {
+                from_peers = heard.revision;
                 self.follow(&heard, &now).await;
             }
             tokio::select! {

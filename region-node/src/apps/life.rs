@@ -201,8 +201,8 @@ impl Shared {
                 last_used = Instant::now();
                 continue;
             }
-            let is_in_the_way =
-                self.is_short_of_memory.load(Relaxed) || !self.loader.has_room_for(&slot.release);
+            let is_in_the_way = self.is_short_of_memory.load(Relaxed)
+                || (is_warm && !self.loader.has_room_for(&slot.release));
             if (is_in_the_way || (!is_warm && last_used.elapsed() >= IDLE_TIMEOUT)) && slot.take_if_idle() {
                 self.is_short_of_memory.store(false, Relaxed);
                 return End::Idle;
@@ -212,7 +212,11 @@ impl Shared {
 }
 
 fn staffing_of(role: Role) -> Staffing {
-    if matches!(role, Role::Older | Role::Retired) { Staffing::One } else { Staffing::Full }
+    match role {
+        Role::Staged(_) => Staffing::Trial,
+        Role::Current | Role::Previous => Staffing::Full,
+        Role::Older | Role::Retired => Staffing::One,
+    }
 }
 
 async fn await_retirement(slot: &Slot) {

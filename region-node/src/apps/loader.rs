@@ -63,6 +63,8 @@ pub trait RunningRelease: AgentHost {
 pub enum Staffing {
     /// As many as the app has declared.
     Full,
+    /// As many as declared if the node's budget has room for them, otherwise one. Above the budget, they are killed before all others.
+    Trial,
     /// One, for the remaining messages of an older release.
     One,
 }

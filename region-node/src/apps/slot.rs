@@ -20,9 +20,12 @@ use tokio_util::sync::CancellationToken;
 
 /// A turn that still waits for a release asks again well within this time.
 const DEMAND_LASTS: Duration = Duration::from_secs(10);
+/// A node that has just started can't fetch at once. For this time, that counts as a part of the start.
+const FETCH_PATIENCE: Duration = Duration::from_secs(10);
 
 pub struct Slot {
     pub release: Release,
+    created: Instant,
     role: watch::Sender<Role>,
     state: watch::Sender<State>,
     last_demand: Mutex<Option<Instant>>,
@@ -71,7 +74,14 @@ impl Role {
 impl Slot {
     pub(super) fn new(release: Release, role: Role) -> Self {
         let (role, state) = (watch::Sender::new(role), watch::Sender::new(State::Loading(String::new())));
-        Self { release, role, state, last_demand: Mutex::default(), on_demand: Notify::new() }
+        Self {
+            release,
+            created: Instant::now(),
+            role,
+            state,
+            last_demand: Mutex::default(),
+            on_demand: Notify::new(),
+        }
     }
 
     pub fn role(&self) -> Role {
@@ -82,10 +92,11 @@ impl Slot {
         matches!(*self.state.borrow(), State::Running(_))
     }
 
-    /// Returns `true` until the first attempt to start an active release has succeeded, failed or been delayed.
+    /// Returns `true` until the first attempt to start an active release has succeeded, failed or been delayed for long.
     pub fn is_starting(&self) -> bool {
         let report = self.report();
-        report.state() == release_on_node::State::Loading && report.problem.is_empty()
+        report.state() == release_on_node::State::Loading
+            && (report.problem.is_empty() || self.created.elapsed() < FETCH_PATIENCE)
     }
 
     /// Returns the release's workers if they run.

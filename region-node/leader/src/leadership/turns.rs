@@ -267,7 +267,6 @@ impl<R> Leadership<R> {
                 self.effects.extend(inner.map(|turn| Effect::AbortTurn { turn }));
                 self.load.return_permit(agent_type);
                 match self.pause_before_retry(&turn, &end) {
-                    _ if lacks_code(&end) => self.end_without_code(agent, number, turn, end),
                     Some(pause_ms) => {
                         self.load.remove(agent_type, turn.message.bytes());
                         if let Some(sender) = turn.message.sender_to_block() {
@@ -277,6 +276,7 @@ impl<R> Leadership<R> {
                         let bytes = turn.message.bytes();
                         self.note_if_fired(agent, turn.message, bytes);
                     }
+                    None if lacks_code(&end) => self.end_without_code(agent, number, turn, end),
                     None => self.finish(agent, turn, end),
                 }
                 self.start_next(agent);
@@ -291,6 +291,12 @@ impl<R> Leadership<R> {
             && self.callers.acceptance(turn.message.id) == Some(Acceptance::Committed);
         if turn.is_recorded || !is_stored {
             return None;
+        }
+        if lacks_code(end) {
+            // The agent's other messages may need another release, so this one makes way for them.
+            let has_called = end.calls.as_ref().is_some_and(|calls| !calls.made.is_empty());
+            return (!has_called && !self.callers.is_being_cancelled(turn.message.id))
+                .then_some(WITHOUT_CODE_MS);
         }
         if let Some(missing) = missing_code(&end.result) {
             if self.housekeeping.report(&missing) {
