@@ -51,16 +51,20 @@ def test_a_fix_reaches_a_stuck_turn_at_once_and_a_workflow_after_a_retirement(
     grid = create_grid(afdg)
     app = App(grid, scratch / "store", "features.py", "store")
     turn = ["call", f"{TILL}/a", "Settle", '{"sleeps":false}', "--idempotency-key=k"]
-    workflow = ["call", f"{TILL}/b", "Settle", '{"sleeps":true}', "--idempotency-key=k"]
+    workflow = [f"{TILL}/b", "Settle", '{"sleeps":true}', "--idempotency-key=k"]
+    retrying = ["message", "list", f"--agent={TILL}/b", "--state=retrying"]
     with grid:
         app.deploy()
-        for call in [turn, workflow]:
-            grid.fails(*call, saying="the bug")
+        grid.fails(*turn, saying="the bug")
+        grid.output("send", *workflow)
+        grid.lines(*retrying, until=bool)
         assert app.deploy(edition=2)["waiting_messages"] == {"1": 1}
         assert grid.answer(*turn)["value"] == "2"
-        grid.fails(*workflow, saying="the bug")
+        attempts = grid.lines(*retrying, until=bool)[0]["attempts"]
+        [again] = grid.lines(*retrying, until=lambda found: found and found[0]["attempts"] > attempts)
+        assert "the bug" in again["error"]
         grid.output("app", "retire", "store", "1", REASON)
-        assert grid.answer(*workflow)["value"] == "2"
+        assert grid.answer("call", *workflow)["value"] == "2"
         await_products(grid, 1, "settled")
         check_nothing_is_left(grid)
 
