@@ -20,7 +20,7 @@ from support.grid import NODES, Grid, Word
 from support.programs import argument_parser
 from support.tools import ROOT
 
-BENCH = ["bench", "--workload=update", "--in-flight=64", "--seconds=3"]
+BENCH = ["bench", "--workload=update", "--transport=unary", "--in-flight=64", "--seconds=3"]
 # The check on this machine has no pandas. Only nodes have the secret.
 HEAVY_IMPORTS = "\nimport os\n\nif os.environ['ON_NODE']:\n    import numpy, pandas\n"
 
