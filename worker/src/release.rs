@@ -1,4 +1,4 @@
-//! What distinguishes the workers of a deployed release from those of the node's own files.
+//! The log, interpreter, environment and memory budget of a deployed release's workers.
 
 use crate::budget::MemoryBudget;
 use afdg_runtime::handler_log::ReleaseLog;

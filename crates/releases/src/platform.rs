@@ -1,4 +1,4 @@
-//! What the dependencies of a release are built for.
+//! The system, processor, C library and interpreters for which a release's dependencies are built.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

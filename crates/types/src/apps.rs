@@ -85,7 +85,7 @@ pub struct Deployment {
     pub reason: String,
 }
 
-/// What a leader must know of a type in order to admit its messages, even while it lacks the code.
+/// The description of a type that lets a leader admit its messages before the node has loaded the code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outline {
     /// Whether each method is read-only.

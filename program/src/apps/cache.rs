@@ -28,7 +28,7 @@ pub(super) struct Cache {
     locks: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<Known>>>>,
 }
 
-/// What this process knows of an entry.
+/// The in-memory state of a cache entry.
 #[derive(Default)]
 struct Known {
     has_sdk: bool,

@@ -17,7 +17,7 @@ const PYTHON_PROBE: &str = "import importlib.util, sys; importlib.util.find_spec
 const NODE_PROBE: &str = "process.versions.node.split('.')[0] + ' ' + \
                           require.resolve('afdg/package.json', {paths: ['.', process.argv[1]]})";
 
-/// What an image offers to releases.
+/// This machine's platform and interpreters, which decide the releases that it can run.
 pub struct Machine {
     platform: Platform,
     python: PathBuf,

@@ -33,10 +33,9 @@ pub(super) struct Running {
 }
 
 pub(super) fn count_of(staffing: Staffing, settings: &Settings, budget: &MemoryBudget) -> usize {
-    let all_mib = settings.memory_mib * settings.workers * settings.files.len() as u64;
     match staffing {
         Staffing::Full => settings.workers as usize,
-        Staffing::Trial if budget.has_room_for(all_mib) => settings.workers as usize,
+        Staffing::Trial if budget.has_room_for(settings.full_memory_mib()) => settings.workers as usize,
         Staffing::Trial | Staffing::One => 1,
     }
 }

@@ -30,7 +30,7 @@ const TICK: Duration = Duration::from_millis(250);
 const FETCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 const FAILURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
-/// What the tasks of all releases share.
+/// The loader, locks and counters that the tasks of all releases share.
 pub(super) struct Shared {
     loader: Arc<dyn ReleaseLoader>,
     layers: LayerReader,

@@ -32,7 +32,7 @@ pub struct Slot {
     on_demand: Notify,
 }
 
-/// What the node has to do with a release.
+/// A release's role in its app. It decides when the node starts and stops the release's workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Its workers start for the deployment with this id.

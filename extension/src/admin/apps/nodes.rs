@@ -66,7 +66,7 @@ impl Work<'_> {
             answers.into_iter().map(|(name, answer)| (name, answer.platform.unwrap_or_default()));
         let (first, mut common) = platforms.next().unwrap_or_default();
         for (name, mut other) in platforms {
-            // What is built for the oldest C library runs on all.
+            // Packages that are built for the oldest C library also run on the newer ones.
             let numbers =
                 |version: &str| Vec::from_iter(version.split('.').map(|part| part.parse::<u32>().ok()));
             if numbers(&other.libc_version) < numbers(&common.libc_version) {

@@ -36,7 +36,7 @@ const LINGER_MS_MAX: u64 = 8_000;
 const KILL_MS_MAX: u64 = 600;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the deployer knows.
+/// The simulated deployer's record of its deployments.
 #[derive(Default)]
 struct Course {
     /// The editions that may have become current, in the order of their deployments.
