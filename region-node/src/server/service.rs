@@ -2,17 +2,20 @@
 //! encodes the results.
 
 mod forwarding;
+mod leadership;
+mod message_reads;
+mod scattering;
 
 use crate::{
     apps,
     executor::handler_log,
     queries::{
-        agent_data, dead_letters, finished, history, inspect, messages,
+        agent_data, dead_letters, history, inspect, messages,
         questions::{self, Paged},
-        saved, schedules, search, unfinished, waiting,
+        schedules, search, unfinished,
     },
     region::{NodeContext, RegionHandle, not_leader, regions::Regions},
-    scatter::{self, Scatters},
+    scatter::Scatters,
     store::owned::Owned,
     topics::{
         partitions,
@@ -43,16 +46,14 @@ use afdg_proto::{
         ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
         RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
         SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterRequest,
-        ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
-        region_node_server::RegionNode,
+        SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
+        TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
     },
     status::of_grid_error,
-    versions::versions_to_wire,
 };
 use afdg_types::{AgentRef, GridError, Reason, RegionId, Rows};
-use futures::{Stream, StreamExt};
-use std::{pin::Pin, sync::Arc, time::Duration};
+use futures::Stream;
+use std::{pin::Pin, sync::Arc};
 use tokio::sync::{Semaphore, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -119,6 +120,12 @@ impl RegionService {
         let leader = handle.status().lead.leader.unwrap_or(0);
         Err(GridError::new(Reason::NotLeader, "another replica of the region leads")
             .with("leader_id", leader))
+    }
+
+    /// Returns the region's handle if this replica leads, or follows its leader closely.
+    fn in_step(&self, region: u64) -> Result<RegionHandle, GridError> {
+        let handle = self.regions.get(RegionId(region)).filter(|handle| handle.replica.is_of_use());
+        handle.ok_or_else(|| not_here(region))
     }
 
     /// Reads a page of a listing. See [`questions::read_page`].
@@ -308,17 +315,7 @@ impl RegionNode for RegionService {
         &self,
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
-        respond(request, |request| async move {
-            let handle = self.leading(request.region)?;
-            if !handle.replica.members().contains(&request.to_node) {
-                let text = format!("node id:{} has no replica of region {}", request.to_node, request.region);
-                return Err(GridError::new(Reason::InvalidRequest, text).with("field", "to_node"));
-            }
-            let asked = handle.replica.transfer_leader(request.to_node).await;
-            asked.map_err(|error| GridError::new(Reason::NoLeader, error.to_string()))?;
-            Ok(TransferLeaderResponse {})
-        })
-        .await
+        respond(request, |request| self.hand_over(request)).await
     }
 
     async fn list_dead_letters(
@@ -344,18 +341,13 @@ impl RegionNode for RegionService {
         .await
     }
 
-    type ScatterStream = Pin<Box<dyn Stream<Item = Result<ScatterResponse, Status>> + Send>>;
+    type ScatterStream = scattering::Pages;
 
     async fn scatter(
         &self,
         request: Request<Streaming<ScatterRequest>>,
     ) -> Result<Response<Self::ScatterStream>, Status> {
-        let permit = self.scatters.enter().map_err(to_status)?;
-        let (start, requests) = begun(request.into_inner()).await?;
-        let handle = self.serving(start.region).map_err(to_status)?;
-        let pages = scatter::pages(handle, self.here.clone(), start, requests, permit);
-        let pages = pages.map_err(to_status)?;
-        Ok(Response::new(Box::pin(pages.map(|page| page.map_err(to_status)))))
+        self.start_scatter(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_schedules(
@@ -385,23 +377,7 @@ impl RegionNode for RegionService {
         &self,
         request: Request<OfferLeadershipRequest>,
     ) -> Result<Response<OfferLeadershipResponse>, Status> {
-        respond(request, |request| async move {
-            let has_replica = self.regions.get(RegionId(request.region)).is_some();
-            let has_routes = self.here.routes.borrow().cluster_id.is_some();
-            if !has_replica
-                || !has_routes
-                || self.regions.is_stopping()
-                || self.here.storage.disk_space.is_short()
-            {
-                return Err(GridError::new(Reason::NotReady, "this node can't lead the region now"));
-            }
-            let hosted = &self.here.hosted;
-            Ok(OfferLeadershipResponse {
-                versions: versions_to_wire(&hosted.versions),
-                lacking_apps: hosted.code().lacking_apps(),
-            })
-        })
-        .await
+        respond(request, |request| std::future::ready(self.answer_offer(&request))).await
     }
 
     async fn sample_items(
@@ -409,9 +385,7 @@ impl RegionNode for RegionService {
         request: Request<SampleItemsRequest>,
     ) -> Result<Response<SampleItemsResponse>, Status> {
         respond(request, |request| async move {
-            let handle =
-                self.regions.get(RegionId(request.region)).filter(|handle| handle.replica.is_of_use());
-            let handle = handle.ok_or_else(|| not_here(request.region))?;
+            let handle = self.in_step(request.region)?;
             let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
             self.read(move || {
                 let sample = questions::confirmed(&owned, type_check::sample(owned.rows(), &request))?;
@@ -539,80 +513,28 @@ impl RegionNode for RegionService {
         &self,
         request: Request<ListMessagesRequest>,
     ) -> Result<Response<ListMessagesResponse>, Status> {
-        respond(request, |request| async move {
-            let handle = self.confirmed(request.region).await?;
-            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
-            // Before the leader's memory is read, so that both cover the same slots.
-            let owned = Owned::read(&self.here, &handle.replica)?;
-            let first_slot = Some(request.first_slot);
-            let listing = unfinished::Listing::ask(&handle, &owned, request).await?;
-            let now_ms = self.here.world.clock.now_ms();
-            self.read(move || {
-                let _permit = permit;
-                questions::read_page(owned, first_slot, |rows| listing.page(rows, now_ms))
-            })
-            .await
-        })
-        .await
+        respond(request, |request| self.read_unfinished(request)).await
     }
 
     async fn describe_message(
         &self,
         request: Request<DescribeMessageRequest>,
     ) -> Result<Response<DescribeMessageResponse>, Status> {
-        respond(request, |request| async move {
-            let handle = self.confirmed(request.region).await?;
-            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
-            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
-            let search = unfinished::Search::ask(&handle, &owned, &request).await?;
-            let now_ms = self.here.world.clock.now_ms();
-            self.read(move || {
-                let _permit = permit;
-                let found = questions::confirmed(&owned, search.describe(owned.rows(), now_ms))?;
-                Ok(DescribeMessageResponse { covered: questions::coverage(&owned), ..found })
-            })
-            .await
-        })
-        .await
+        respond(request, |request| self.read_description(request)).await
     }
 
     async fn list_finished_messages(
         &self,
         request: Request<ListFinishedMessagesRequest>,
     ) -> Result<Response<ListFinishedMessagesResponse>, Status> {
-        respond(request, |request| async move {
-            let handle = self.confirmed(request.region).await?;
-            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
-            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
-            self.read(move || {
-                let _permit = permit;
-                let page = questions::confirmed(&owned, finished::list(owned.rows(), &request))?;
-                Ok(ListFinishedMessagesResponse { covered: questions::coverage(&owned), ..page })
-            })
-            .await
-        })
-        .await
+        respond(request, |request| self.read_finished(request)).await
     }
 
     async fn save_messages(
         &self,
         request: Request<SaveMessagesRequest>,
     ) -> Result<Response<SaveMessagesResponse>, Status> {
-        respond(request, |request| async move {
-            // A node that starts asks for a sample, and may be the leader that its region is waiting for.
-            let handle =
-                self.regions.get(RegionId(request.region)).filter(|handle| handle.replica.is_of_use());
-            let handle = handle.ok_or_else(|| not_here(request.region))?;
-            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
-            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
-            self.read(move || {
-                let _permit = permit;
-                let saved = questions::confirmed(&owned, saved::read(owned.rows(), &request))?;
-                Ok(SaveMessagesResponse { covered: questions::coverage(&owned), ..saved })
-            })
-            .await
-        })
-        .await
+        respond(request, |request| self.read_saved(request)).await
     }
 
     async fn retry_message(
@@ -675,39 +597,6 @@ impl RegionNode for RegionService {
         &self,
         request: Request<CountWaitingRequest>,
     ) -> Result<Response<CountWaitingResponse>, Status> {
-        respond(request, |request| async move {
-            let handle = self.confirmed(request.region).await?;
-            apps::requests::await_revision(&self.here, request.revision).await?;
-            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
-            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
-            let in_memory = handle.versions_in_progress().await.ok_or_else(not_leader)?;
-            self.read(move || {
-                let _permit = permit;
-                let counted = waiting::count(owned.rows(), owned.slots(), &request.types, in_memory);
-                let (messages, covered) = questions::confirmed(&owned, counted)?;
-                Ok(CountWaitingResponse {
-                    messages,
-                    covered: questions::coverage(&owned.restricted_to(&covered)),
-                })
-            })
-            .await
-        })
-        .await
+        respond(request, |request| self.read_waiting(request)).await
     }
 }
-
-/// Timeout for the first message of a scatter's request stream.
-const STREAM_BEGINS_WITHIN: Duration = Duration::from_secs(5);
-
-/// Reads the first message of a scatter's request stream. Returns the scatter's parameters, and a stream with
-/// one item for each page that the client requests.
-async fn begun(mut requests: Streaming<ScatterRequest>) -> Result<(ScatterStart, Asked), Status> {
-    let first = tokio::time::timeout(STREAM_BEGINS_WITHIN, requests.message()).await;
-    let first = first.map_err(|_| to_status(GridError::malformed("start", "it has not come")))??;
-    let start = first.and_then(|first| first.start);
-    let start = start.ok_or_else(|| to_status(GridError::malformed("start", "it is missing")))?;
-    let further = requests.take_while(|request| std::future::ready(request.is_ok())).map(|_| ());
-    Ok((start, futures::stream::iter([()]).chain(further).boxed()))
-}
-
-type Asked = futures::stream::BoxStream<'static, ()>;

@@ -5,6 +5,8 @@
 //! | `messages` | a message is admitted, looked up, and enters its agent's queue or the inbox |
 //! | `turns` | turns start and end |
 //! | `decision` | an ended turn is committed, suspended, retried, rejected or stuck |
+//! | `failed_sends` | a send that has failed is retried, or becomes a dead letter |
+//! | `releases` | turns of apps wait for their release, and keep it from being retired |
 //! | `stuck` | recorded turns that can't finish block their agents |
 //! | `pauses` | calls to paused handlers are refused, and sends wait |
 //! | `topics` | records are placed in partitions, and old ones are deleted or compacted |
@@ -30,6 +32,7 @@ mod decision;
 mod definitions;
 mod due;
 mod expiry;
+mod failed_sends;
 mod finished;
 mod messages;
 mod operators;
