@@ -241,6 +241,7 @@ fn current_number(app: &App) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use afdg_types::apps::{Deployment, Release};
     use bytes::Bytes;
 
     fn program(reentrancy: Reentrancy) -> Program {
@@ -277,6 +278,18 @@ mod tests {
         let (most, program) = (agents(CALL_CHAIN_AGENTS_MAX), program(Reentrancy::CallChain));
         assert_eq!(program.check_chain(&most[1..], &most[5]), Ok(()));
         assert_eq!(program.check_chain(&most, &most[5]).unwrap_err().reason, Reason::CallChainTooLong);
+    }
+
+    #[test]
+    fn while_a_type_is_being_adopted_only_the_number_of_its_release_waits_for_newer_routes() {
+        let release = Release { number: 4, types: ["t.T".to_owned()].into(), ..Release::default() };
+        let app = App { deployment: Some(Deployment { release, ..Deployment::default() }), ..App::default() };
+        let apps = Apps { revision: 1, by_name: [("shop".to_owned(), app)].into() };
+        let program = program(Reentrancy::None).with_apps(&apps);
+        // Version 3 was in an earlier image.
+        let versions = [None, Some(1), Some(3), Some(4)].map(|recorded| program.version_for("t.T", recorded));
+        assert_eq!(versions, [1, 1, 1, 4].map(Some));
+        assert!(!program.needs_release("t.T", 1) && program.needs_release("t.T", 4));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::{
     LayerReader,
     code::Code,
     life::Shared,
+    peers::Sources,
     slot::{Role, Slot},
 };
 use crate::region::{NodeContext, regions::Regions};
@@ -56,22 +57,14 @@ impl Follower {
     async fn run(self) {
         let (mut routes, mut of_peers) =
             (self.here.routes.clone(), self.here.hosted.apps_of_peers.subscribe());
-        let (mut in_routes, mut last_heard, mut from_peers) = (None, 0, 0);
+        let mut sources = Sources::default();
         loop {
             let now = Arc::clone(&routes.borrow_and_update());
-            let revision = now.cluster_id.is_some().then_some(now.apps.revision);
-            if revision.is_some() && revision != in_routes {
-                // Routes that catch up must not undo what peers have told. Only those of a rebuilt catalog go back.
-                if revision < in_routes || revision >= Some(from_peers) {
-                    from_peers = 0;
-                    self.follow(&now.apps, &now).await;
-                }
-                in_routes = revision;
+            if now.cluster_id.is_some() && sources.accept_routes(now.apps.revision) {
+                self.follow(&now.apps, &now).await;
             }
             let heard = Arc::clone(&of_peers.borrow_and_update());
-            let is_new = std::mem::replace(&mut last_heard, heard.revision) != heard.revision;
-            if is_new && heard.revision > self.here.hosted.code().apps.revision {
-                from_peers = heard.revision;
+            if sources.accept_peer(heard.revision, self.here.hosted.code().apps.revision) {
                 self.follow(&heard, &now).await;
             }
             tokio::select! {

@@ -224,3 +224,21 @@ impl Loaded {
         GridError::new(Reason::NotReady, format!("release {number} of {app} has stopped during the turn"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_delayed_fetch_holds_back_the_start_of_a_node_only_briefly() {
+        let slot = Slot::new(Release::default(), Role::Current);
+        slot.set_state(State::Loading("no leader".to_owned()));
+        assert!(slot.is_starting());
+        tokio::time::advance(FETCH_PATIENCE).await;
+        assert!(!slot.is_starting());
+        slot.set_state(State::Loading(String::new()));
+        assert!(slot.is_starting());
+        slot.set_state(State::Failed("no secret".to_owned(), Role::Current));
+        assert!(!slot.is_starting());
+    }
+}
