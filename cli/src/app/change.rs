@@ -7,7 +7,9 @@ use super::{
 use crate::{
     admin::waiting::Waiting,
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
+    call::fetch_types,
     client::{Client, Purpose},
+    failure::tell_prose,
     output::Output,
 };
 use afdg_proto::pb::admin::{OpenDeploymentRequest, RemoveAppRequest, RetireReleaseRequest};
@@ -134,6 +136,7 @@ pub async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<u8>
     let RemoveArgs { app, change, endpoint, output: OutputArgs { output: format } } = args;
     let (actor, reason) = change.checked()?;
     let client = Client::connect(&endpoint).await?;
+    let adopted = adopted_types(&client, &app).await;
     let send = async |request| client.apps().remove_app(request).await;
     ask(
         &client,
@@ -146,5 +149,18 @@ pub async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<u8>
         Format::Json => output.json(&json!({"app": app, "state": "removed"}))?,
         Format::Table => output.prose(format_args!("{app} is removed; the data of its agents stays"))?,
     }
+    for name in adopted {
+        tell_prose(format_args!(
+            "warning: the nodes' own code has {name} too, and handles its messages again"
+        ));
+    }
     Ok(process::EXIT_OK)
+}
+
+/// Returns the app's types that a node's own program hosts too, or none if the caller may not list types.
+async fn adopted_types(client: &Client, app: &str) -> Vec<String> {
+    let Ok(types) = fetch_types(client).await else { return Vec::new() };
+    let adopted =
+        types.all().iter().filter(|one| one.app == app && one.release > 0 && !one.versions.is_empty());
+    adopted.map(|one| one.name.clone()).collect()
 }

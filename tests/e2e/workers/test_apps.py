@@ -259,3 +259,6 @@ def test_an_app_adopts_a_type_of_the_nodes_own_files(afdg: Path, scratch: Path) 
         grid.start_and_wait("node-1")
         grid.output("call", f"{CART}/a", "Reset")
         assert app.editions() == {3}
+        warning = " ".join(grid.execute("app", "remove", "shop", REASON).stderr.split())
+        assert f"the nodes' own code has {CART} too" in warning
+        assert app.editions() == {1}
