@@ -125,3 +125,7 @@ class App(Project):
 def cached(grid: Grid, node: str) -> list[str]:
     """Returns the names of the releases and layers on a node's disk."""
     return sorted(entry.name for entry in (grid.folder / node / "apps").glob("*"))
+
+
+def stored_bytes(grid: Grid) -> int:
+    return sum(region["stored_bytes"] for region in grid.answer("region", "list"))

@@ -12,8 +12,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from support.grid import NODES, SPARE_NODE, Grid
-from workers.apps import CART, App, cached, create_grid
+from support.grid import NODES, SPARE_NODE
+from workers.apps import CART, App, cached, create_grid, stored_bytes
 from workers.client import Load
 from workers.forged import Forger, entry
 from workers.grid import check_nothing_is_left, descendants
@@ -48,10 +48,6 @@ def change(app: App, edition: int) -> None:
     """Gives the source a new edition, and data that no compression or reuse can save."""
     app.set_edition(edition)
     (app.folder / "padding").write_bytes(random.randbytes(PADDING_BYTES))
-
-
-def stored_bytes(grid: Grid) -> int:
-    return sum(region["stored_bytes"] for region in grid.answer("region", "list"))
 
 
 def test_deployments_and_rollbacks_under_load_fail_no_call_and_leave_nothing(
