@@ -7,8 +7,8 @@ use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, HttpConfig
 use afdg_proto::{
     pb::{
         admin::{
-            GetActivityRequest, InspectAgentRequest, ListAgentsRequest, SearchAgentsRequest,
-            agents_client::AgentsClient,
+            GetActivityRequest, GetPlatformRequest, InspectAgentRequest, ListAgentsRequest,
+            SearchAgentsRequest, agents_client::AgentsClient, apps_client::AppsClient,
         },
         internal::{
             AnnounceRequest, AnnounceResponse, ChangeAppRequest, ChangeAppResponse, ChangeDefinitionsRequest,
@@ -317,6 +317,15 @@ async fn a_stock_call_reaches_its_agent_unchanged() {
     let by_metadata = with(deposit(""), &[("afdg-key", "x%2Fy")]);
     grid.unary("/bank.v1.Account/Ping", by_metadata).await.unwrap();
     assert_eq!(grid.node.received()[1].key, "x/y");
+}
+
+#[tokio::test]
+async fn a_deployment_does_not_wait_for_nodes_that_are_older_than_apps() {
+    let grid = grid().await;
+    let request = GetPlatformRequest { app: "shop".to_owned() };
+    let status = AppsClient::new(grid.channel.clone()).get_platform(request).await.unwrap_err();
+    assert!(status.message().contains("older than apps; update it"), "{status}");
+    assert_eq!(code_and_reason(status), (Code::InvalidArgument, Reason::InvalidRequest));
 }
 
 #[tokio::test]
