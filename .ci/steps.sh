@@ -258,7 +258,7 @@ step_overload() {
   done
 }
 
-# All ids have begun to expire by the third minute, with which the fifth is compared. Memory and disk usage follow the
+# All ids have begun to expire by the third minute, with which the end is compared. Memory and disk usage follow the
 # rate, which varies with the machine's speed.
 step release soak 330 "five minutes at full rate while ids expire"
 step_soak() {

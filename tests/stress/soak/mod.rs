@@ -7,8 +7,9 @@
 //!
 //! A grid of three region nodes runs in a separate process. The run has five equal parts. It fails if the
 //! last part has less than 80 % of the second part's rate, or more than twice its p99. It also fails if the
-//! peak of memory or disk usage is more than 10 % above that of the third part, or if too many entries are
-//! slow to apply. The first part is not compared, because it includes the time before the first ids expire.
+//! peak of memory is more than 10 % above that of the third part, if the [disk usage](disk) of the last two
+//! parts is more than 10 % above that of the two before, or if too many entries are slow to apply. The first
+//! part is not compared, because it includes the time before the first ids expire.
 //!
 //! With `--cluster`, each server has its own process and default settings, and the load includes Python workers, a
 //! subscription and workflows: see [`cluster`].
@@ -16,6 +17,7 @@
 //! Exit codes: 0 if all checks passed, 1 if one failed, and 2 if the run has no result.
 
 mod cluster;
+mod disk;
 mod features;
 mod grid;
 mod levels;
@@ -24,10 +26,10 @@ mod load;
 use afdg_runtime::resident_bytes;
 use afdg_tests::usage::disk_bytes;
 use clap::Args;
+use disk::DiskSamples;
 use grid::Grid;
 use load::Load;
 use std::{
-    collections::BTreeMap,
     io::Write,
     path::PathBuf,
     process::ExitCode,
@@ -62,8 +64,8 @@ pub struct Arguments {
     /// Memory of each region node for changed rows and log entries, in MiB.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..), conflicts_with = "cluster")]
     node_memory_mib: u64,
-    /// Maximum peak of memory and disk usage in the last part, as a multiple of the third part's. A run of a
-    /// few minutes needs more than the default, because it ends before the first idempotency keys expire.
+    /// Maximum memory and disk usage at the end, as a multiple of that two parts earlier. A run of a few minutes
+    /// needs more than the default, because it ends before the first idempotency keys expire.
     #[arg(long, default_value_t = 1.1)]
     growth_max: f64,
     /// Minimum rate of the last part. 0.8 means 80 % of the second part's rate. In a short run, the rate of a shared machine
@@ -94,7 +96,7 @@ struct Part {
     p50_ms: f64,
     p99_ms: f64,
     memory_bytes: u64,
-    disk_bytes: u64,
+    disk: DiskSamples,
 }
 
 pub async fn main(arguments: Arguments) -> ExitCode {
@@ -133,7 +135,7 @@ async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             part.p50_ms,
             part.p99_ms,
             part.memory_bytes >> 20,
-            part.disk_bytes >> 20
+            part.disk.peak() >> 20
         ));
         parts.push(part);
     }
@@ -150,8 +152,11 @@ async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         applies.slow,
         grid::APPLY_SLOW.as_millis()
     ));
-    let [_, second, third, _, last] = parts.as_slice() else { anyhow::bail!("a part of the run is missing") };
-    let growth = |of: fn(&Part) -> u64| of(last) as f64 / of(third) as f64;
+    let [_, second, third, fourth, last] = parts.as_slice() else {
+        anyhow::bail!("a part of the run is missing")
+    };
+    let memory_growth = last.memory_bytes as f64 / third.memory_bytes as f64;
+    let disk_growth = disk::growth([&second.disk, &third.disk], [&fourth.disk, &last.disk]);
     let checks = [
         (
             format!("rate: {:.2} times the second part's", last.rate / second.rate),
@@ -161,13 +166,10 @@ async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             format!("p99: {:.2} times the second part's", last.p99_ms / second.p99_ms),
             last.p99_ms <= arguments.p99_max * second.p99_ms,
         ),
+        (format!("memory: {memory_growth:.2} times the third part's"), memory_growth <= arguments.growth_max),
         (
-            format!("memory: {:.2} times the third part's", growth(|part| part.memory_bytes)),
-            growth(|part| part.memory_bytes) <= arguments.growth_max,
-        ),
-        (
-            format!("disk: {:.2} times the third part's", growth(|part| part.disk_bytes)),
-            growth(|part| part.disk_bytes) <= arguments.growth_max,
+            format!("disk: {disk_growth:.2} times the level of the second and third part"),
+            disk_growth <= arguments.growth_max,
         ),
         ("time to apply an entry".to_owned(), applies.slow as f64 <= SLOW_APPLIES_MAX * applies.count as f64),
         (
@@ -190,24 +192,20 @@ fn report(checks: &[(String, bool)]) -> bool {
 async fn measure(grid: &Grid, load: &Load, duration: Duration) -> anyhow::Result<Part> {
     let began = Instant::now();
     load.take_latencies();
-    let (mut memory_bytes, mut folders) = (0, BTreeMap::new());
+    let (mut memory_bytes, mut disk) = (0, DiskSamples::default());
     while began.elapsed() < duration {
         tokio::time::sleep(LOOK_EVERY.min(duration.saturating_sub(began.elapsed()))).await;
         load.check()?;
         memory_bytes = resident_bytes(grid.pid()).max(memory_bytes);
         for folder in grid.folders() {
             let bytes = disk_bytes(&folder);
-            let peak = folders.entry(folder).or_insert(bytes);
-            *peak = bytes.max(*peak);
+            disk.add(folder, bytes);
         }
     }
-    // Each server's log grows until it is purged. Because the servers purge at different times, the peak of
-    // the total would vary without any growth. The sum of the servers' own peaks doesn't.
-    let disk_bytes = folders.values().sum();
     let mut latencies_us = load.take_latencies();
     let rate = latencies_us.len() as f64 / began.elapsed().as_secs_f64();
     latencies_us.sort_unstable();
     let ms =
         |percent| latencies_us.get(latencies_us.len() * percent / 100).map_or(0.0, |us| f64::from(*us) / 1e3);
-    Ok(Part { rate, p50_ms: ms(50), p99_ms: ms(99), memory_bytes, disk_bytes })
+    Ok(Part { rate, p50_ms: ms(50), p99_ms: ms(99), memory_bytes, disk })
 }
