@@ -145,6 +145,13 @@ async fn handlers_that_loop_panic_or_write_without_end_hurt_their_own_agents_onl
     let _stops = StopsLoops(Arc::clone(&greedy.stop));
     let (grid, _folder) = grid(|options| options.agents = host(&greedy)).await?;
     let client = Client::connect(&grid.endpoint()).await?;
+    // These come before the short limit, because printing a backtrace or filling a turn can take longer.
+    let panicked = tell(&client, "panics", PANICS).await.unwrap_err();
+    assert_eq!(panicked.reason, Reason::HandlerPanicked);
+    let too_large = tell(&client, "pushes", PUSHES).await.unwrap_err();
+    assert_eq!(too_large.reason, Reason::TurnTooLarge, "{too_large:?}");
+    assert_eq!(tell(&client, "pushes", COUNTS).await?, 0, "the agent is as it was");
+
     set(&client, &[("turn_ms_max", 300)], &[]).await?;
     let is_short = || async {
         let began = Instant::now();
@@ -152,12 +159,6 @@ async fn handlers_that_loop_panic_or_write_without_end_hurt_their_own_agents_onl
         Ok(failed && began.elapsed() < Duration::from_millis(1_900))
     };
     until("a turn of 2 s is given up", is_short).await?;
-
-    let panicked = tell(&client, "panics", PANICS).await.unwrap_err();
-    assert_eq!(panicked.reason, Reason::HandlerPanicked);
-    let too_large = tell(&client, "pushes", PUSHES).await.unwrap_err();
-    assert_eq!(too_large.reason, Reason::TurnTooLarge, "{too_large:?}");
-    assert_eq!(tell(&client, "pushes", COUNTS).await?, 0, "the agent is as it was");
 
     // Start more loops than there are threads, in different agents.
     let loops: Vec<_> = (0..16)
