@@ -186,6 +186,8 @@ bugs! {
     SizesIgnored = "sizes-ignored";
     /// A shift whose target is lost never ends.
     LostTargetAwaited = "lost-target-awaited";
+    /// A source that has not sealed keeps no record of its target's refusal.
+    RefusalNotRecorded = "refusal-not-recorded";
     /// Shifts start while a replica is being replaced.
     ShiftBeforeRepair = "shift-before-repair";
     /// A named limit counts only the permits of the node that asks.

@@ -16,6 +16,9 @@ use std::collections::BTreeSet;
 const SECOND: u64 = 1_000_000_000;
 /// Time for which a fault waits for the move or shift that it is aimed at.
 const AIM_NS: u64 = 12 * SECOND;
+/// The same for a refusal, with which only some shifts end.
+const REFUSAL_AIM_NS: u64 = 60 * SECOND;
+const REFUSED: &str = "shift: is refused before its seal";
 /// Longer than a move may make no progress.
 const INTERRUPTION_NS: u64 = 8 * SECOND;
 /// Too small for a third of the probes' ballast.
@@ -33,6 +36,8 @@ pub enum Lasting {
     LostMajority,
     /// The same at the start of a shift, for its target and its source.
     LostTarget,
+    /// The same when the source has just learned that the target refuses slots that are not sealed.
+    LostRefusal,
     /// One of three nodes loses its disk, and its first copies fail until they are given up.
     InterruptedCopy,
     /// A new node reaches the catalog, but no other node. While a replica moves there, a node dies and a spare one joins.
@@ -44,10 +49,11 @@ pub enum Lasting {
 }
 
 impl Lasting {
-    pub const FAULTS: [Self; 7] = [
+    pub const FAULTS: [Self; 8] = [
         Self::DeadNode,
         Self::LostMajority,
         Self::LostTarget,
+        Self::LostRefusal,
         Self::InterruptedCopy,
         Self::DeafReceiver,
         Self::SmallReceiver,
@@ -71,6 +77,8 @@ pub struct Onset {
     began_ns: u64,
     /// When the interruption of a copy ends.
     interrupted_until_ns: Option<u64>,
+    /// Number of times that [`REFUSED`] had been reached at the last step.
+    refusals: u64,
     /// The hosts that are dead, or cut from their peers.
     pub failed: BTreeSet<usize>,
     /// The hosts that may be unable to take replicas.
@@ -89,9 +97,15 @@ impl Onset {
         events.note("faults", format_args!("{fault:?} begins"));
         events.count("lasting faults");
         let (random, (failed, full)) = (StdRng::seed_from_u64(seed ^ 0x1a57), Default::default());
-        let mut onset = Self { fault, random, began_ns: now_ns, interrupted_until_ns: None, failed, full };
+        let refusals = events.count_of(REFUSED);
+        let mut onset =
+            Self { fault, random, began_ns: now_ns, interrupted_until_ns: None, refusals, failed, full };
         match fault {
-            Lasting::None | Lasting::DeadNode | Lasting::LostMajority | Lasting::LostTarget => {}
+            Lasting::None
+            | Lasting::DeadNode
+            | Lasting::LostMajority
+            | Lasting::LostTarget
+            | Lasting::LostRefusal => {}
             Lasting::InterruptedCopy => {
                 let victim = onset.random.random_range(CATALOGS..FIRST_SPARE);
                 hosts[victim].kill(now_ns, true);
@@ -123,19 +137,25 @@ impl Onset {
         catalog: &CatalogState,
         hosts: &mut [Host],
         network: &Network,
+        events: &Events,
     ) -> bool {
-        let is_late = now_ns >= self.began_ns + AIM_NS;
+        let aim_ns = if self.fault == Lasting::LostRefusal { REFUSAL_AIM_NS } else { AIM_NS };
+        let is_late = now_ns >= self.began_ns + aim_ns;
+        let refusals_before = std::mem::replace(&mut self.refusals, events.count_of(REFUSED));
         let receiver = |planned_to: NodeId| host_of(catalog, hosts, planned_to);
         let moved_to =
             |host: usize| catalog.moves.iter().find(|(_, planned)| receiver(planned.to) == Some(host));
         let victims = match self.fault {
             Lasting::None | Lasting::FullCluster => Vec::new(),
             Lasting::DeadNode => self.choose(catalog, hosts, None, 1),
-            Lasting::LostMajority | Lasting::LostTarget => match self.aim_at_majority(catalog, hosts) {
-                Some(victims) => victims,
-                None if is_late => self.choose(catalog, hosts, None, 2),
-                None => return false,
-            },
+            Lasting::LostRefusal if self.refusals == refusals_before && !is_late => return false,
+            Lasting::LostMajority | Lasting::LostTarget | Lasting::LostRefusal => {
+                match self.aim_at_majority(catalog, hosts) {
+                    Some(victims) => victims,
+                    None if is_late => self.choose(catalog, hosts, None, 2),
+                    None => return false,
+                }
+            }
             Lasting::InterruptedCopy => {
                 if is_late || self.failed.iter().any(|victim| moved_to(*victim).is_some()) {
                     self.interrupted_until_ns.get_or_insert(now_ns + INTERRUPTION_NS);
@@ -191,14 +211,16 @@ impl Onset {
     /// survives, it keeps an entry that it can't commit.
     fn aim_at_majority(&mut self, catalog: &CatalogState, hosts: &[Host]) -> Option<Vec<usize>> {
         let ids = || catalog.regions.keys().copied();
-        let pairs: Vec<(RegionId, RegionId)> = match self.fault {
-            Lasting::LostTarget => catalog.shifts.iter().map(|shift| (shift.to, shift.from)).collect(),
-            _ => ids().flat_map(|lost| ids().map(move |kept| (lost, kept))).collect(),
+        let aims_at_shift = self.fault != Lasting::LostMajority;
+        let pairs: Vec<(RegionId, RegionId)> = if aims_at_shift {
+            catalog.shifts.iter().map(|shift| (shift.to, shift.from)).collect()
+        } else {
+            ids().flat_map(|lost| ids().map(move |kept| (lost, kept))).collect()
         };
         let victims = pairs.into_iter().filter_map(|(lost, kept)| {
             let (lost, kept) = (&catalog.regions[&lost].replicas, &catalog.regions[&kept].replicas);
             // The source of a shift often lacks the node that was least busy, which leads its target.
-            let candidates = if self.fault == Lasting::LostTarget { lost.len() } else { 1 };
+            let candidates = if aims_at_shift { lost.len() } else { 1 };
             let survivor = lost.iter().take(candidates).find(|node| kept.contains(node))?;
             let victims = || lost.iter().filter(move |node| *node != survivor);
             let is_kept =

@@ -301,7 +301,9 @@ impl Plan {
             Lasting::None => return,
             Lasting::DeadNode => {}
             Lasting::LostMajority => self.nodes = self.nodes.max(4),
-            Lasting::LostTarget => (self.nodes, self.shifts) = (self.nodes.max(4), Shifts::Requested),
+            Lasting::LostTarget | Lasting::LostRefusal => {
+                (self.nodes, self.shifts) = (self.nodes.max(4), Shifts::Requested);
+            }
             Lasting::InterruptedCopy => {
                 self.nodes = 3;
                 self.faults.retain(|fault| !fault.loses_data());

@@ -124,7 +124,7 @@ impl Simulation {
             &self.events,
         );
         while !self.events.has_violation()
-            && !onset.step(self.now_ns, &self.referee.catalog(), &mut self.hosts, &self.network)
+            && !onset.step(self.now_ns, &self.referee.catalog(), &mut self.hosts, &self.network, &self.events)
         {
             self.until(5 * MS, |_| false);
         }

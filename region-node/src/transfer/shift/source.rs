@@ -71,6 +71,9 @@ async fn transfer(
     pieces.send_all(pacer).await?;
     pieces.catch_up().await?;
     linger_if_simulating(here).await;
+    if simulates_one_in(here, 8) && !settling() {
+        return Err(GridError::new(Reason::NotReady, "the seal is refused in a simulation"));
+    }
 
     let sealed = Instant::now();
     let seal = ShiftStep::Seal { number, slots: shift.slots.clone(), to: shift.to };
@@ -139,6 +142,15 @@ pub async fn settle(here: &NodeContext, handle: &RegionHandle, shift: &Shift) ->
     };
     afdg_types::sometimes!("shift: an interrupted one turns out adopted", decision == Decision::Adopted);
     afdg_types::sometimes!("shift: an interrupted one turns out refused", decision == Decision::Refused);
+    if decision == Decision::Adopted {
+        return true;
+    }
+    let is_unsealed = handle.ownership().borrow().as_ref().is_some_and(|own| own.last_shift < number);
+    afdg_types::sometimes!("shift: is refused before its seal", is_unsealed);
     // If a seal with an unknown outcome takes effect after this step, the catalog's decision reopens the slots.
-    decision == Decision::Adopted || handle.shift(ShiftStep::Reopen { number }).await.is_some()
+    if handle.shift(ShiftStep::Reopen { number }).await.is_none() {
+        return false;
+    }
+    // Without a seal, that has changed nothing. The catalog needs a record, in case the target is lost before it reports.
+    planted(Bug::RefusalNotRecorded) || handle.shift(ShiftStep::Refuse { number }).await.is_some()
 }
