@@ -144,7 +144,9 @@ async fn a_region_is_recovered_from_its_last_replica() -> Result<()> {
     let survivor = add_on_survivor(&mut grid, &client, &mut admin).await?;
     grid.lose_node("node-2").await?;
     grid.lose_node("node-3").await?;
-    until_status(&grid, "no region has a leader", |status| status.regions_with_leader == 0).await?;
+    // A lost node may have reported the first entry of a new term, which counts until the node's lease has ended.
+    let is_alone = |status: &GetStatusResponse| status.nodes_live == 1 && status.regions_with_leader == 0;
+    until_status(&grid, "only node-1 is live, and no region has a leader", is_alone).await?;
 
     admin.recover_all(survivor).await?;
     add_everywhere(&client).await?;
