@@ -21,6 +21,8 @@ const REFUSAL_AIM_NS: u64 = 60 * SECOND;
 const REFUSED: &str = "shift: is refused before its seal";
 /// Longer than a move may make no progress.
 const INTERRUPTION_NS: u64 = 8 * SECOND;
+/// Time after which the catalog knows that disks have shrunk. Until then, it would plan with their former space.
+const REPORT_NS: u64 = 3 * SECOND;
 /// Too small for a third of the probes' ballast.
 const SMALL_DISK_BYTES: u64 = 300 * 1024;
 /// Free space of a nearly full disk beside its reserve. Enough for the log and the probes, but not for a shift.
@@ -125,7 +127,8 @@ impl Onset {
             }
         }
         if fault.has_late_nodes() {
-            join(&mut hosts[FIRST_SPARE], now_ns);
+            let delay_ns = if fault == Lasting::FullCluster { REPORT_NS } else { 0 };
+            join(&mut hosts[FIRST_SPARE], now_ns + delay_ns);
         }
         onset
     }
@@ -247,8 +250,8 @@ pub fn host_of(catalog: &CatalogState, hosts: &[Host], node: NodeId) -> Option<u
     hosts.iter().position(|host| host.name == node.name)
 }
 
-fn join(host: &mut Host, now_ns: u64) {
-    (host.is_absent, host.start_at) = (false, Some(now_ns));
+fn join(host: &mut Host, at_ns: u64) {
+    (host.is_absent, host.start_at) = (false, Some(at_ns));
 }
 
 /// Leaves the default reserve and [`SPARE_BYTES`].
