@@ -16,8 +16,9 @@ use std::collections::BTreeSet;
 const SECOND: u64 = 1_000_000_000;
 /// Time for which a fault waits for the move or shift that it is aimed at.
 const AIM_NS: u64 = 12 * SECOND;
-/// The same for a refusal, with which only some shifts end.
+/// Time for which a fault waits for a refused shift. It is longer, because most shifts are adopted.
 const REFUSAL_AIM_NS: u64 = 60 * SECOND;
+/// The mark that a source reaches when it learns of a refusal and has not sealed its slots.
 const REFUSED: &str = "shift: is refused before its seal";
 /// Longer than a move may make no progress.
 const INTERRUPTION_NS: u64 = 8 * SECOND;
@@ -38,7 +39,7 @@ pub enum Lasting {
     LostMajority,
     /// The same at the start of a shift, for its target and its source.
     LostTarget,
-    /// The same when the source has just learned that the target refuses slots that are not sealed.
+    /// Like `LostTarget`, just after the target has refused a shift whose slots are not sealed.
     LostRefusal,
     /// One of three nodes loses its disk, and its first copies fail until they are given up.
     InterruptedCopy,

@@ -151,6 +151,7 @@ pub async fn settle(here: &NodeContext, handle: &RegionHandle, shift: &Shift) ->
     if handle.shift(ShiftStep::Reopen { number }).await.is_none() {
         return false;
     }
-    // Without a seal, that has changed nothing. The catalog needs a record, in case the target is lost before it reports.
+    // `Reopen` records nothing if the slots were never sealed. `Refuse` does, so that the catalog can end the shift even
+    // if the target is lost before it reports its decision.
     planted(Bug::RefusalNotRecorded) || handle.shift(ShiftStep::Refuse { number }).await.is_some()
 }
