@@ -16,6 +16,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/meter/v1/meter.proto",
             "proto/errand/v1/errand.proto",
             "proto/tally/v1/tally.proto",
+            "proto/lists/v1/lists.proto",
             "conformance/proto/conformance/v1/conformance.proto",
             "conformance/proto/rust/v1/flows.proto",
             "conformance/proto/rust/v1/hooks.proto",

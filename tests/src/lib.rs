@@ -1,5 +1,5 @@
-//! Shared code for tests of whole grids: a grid in one process, a grid of real processes, gRPC clients, and a
-//! linearizability checker for the histories that clients record.
+//! Shared code for tests of whole grids: a grid in one process, a grid of real processes, gRPC clients, and
+//! checkers for the histories that clients record.
 
 pub mod afdg;
 pub mod alarm;
@@ -12,6 +12,7 @@ pub mod errand;
 pub mod hazard;
 mod kafka_decoders;
 pub mod linearizability;
+pub mod lists;
 pub mod load;
 pub mod mail;
 pub mod meter;
@@ -21,6 +22,7 @@ pub mod preload;
 pub mod processes;
 pub mod register;
 pub mod relay;
+pub mod serializability;
 pub mod shelf;
 pub mod shifter;
 pub mod stacks;
