@@ -3,9 +3,10 @@
 use crate::pb::internal::{self, forwarded, probe::Stage};
 use afdg_types::{
     AgentRef, Cancel, Control, GridError, MessageId, Probe, ProbeStage, Purpose, Sending, Wait, limits,
+    transactions::{Age, Attempt, PartId, Verdict},
 };
 use bytes::Bytes;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 pub fn to_wire(purpose: &Purpose) -> Option<forwarded::Purpose> {
     Some(match purpose {
@@ -31,6 +32,19 @@ pub fn to_wire(purpose: &Purpose) -> Option<forwarded::Purpose> {
         Purpose::Control(Control::Watch { seen }) => {
             forwarded::Purpose::Watch(internal::Watch { seen: *seen })
         }
+        Purpose::Join(attempt) => forwarded::Purpose::Join(internal::Attempt {
+            id: id_to_wire(attempt.id),
+            root: attempt.root.as_str().to_owned(),
+            since_ms: attempt.age.since_ms,
+            message_id: id_to_wire(attempt.age.message_id),
+        }),
+        Purpose::Control(Control::AskVerdict) => forwarded::Purpose::AskVerdict(internal::AskVerdict {}),
+        Purpose::Control(Control::Resolve(verdict)) => forwarded::Purpose::Resolve(match verdict {
+            Verdict::Committed(parts) => {
+                internal::Resolve { is_committed: true, parts: parts.iter().map(|part| part.0).collect() }
+            }
+            Verdict::Aborted => internal::Resolve::default(),
+        }),
     })
 }
 
@@ -64,6 +78,27 @@ pub fn from_wire(purpose: Option<forwarded::Purpose>) -> Result<Purpose, GridErr
         Some(forwarded::Purpose::Watch(internal::Watch { seen })) => {
             Purpose::Control(Control::Watch { seen })
         }
+        Some(forwarded::Purpose::Join(attempt)) => Purpose::Join(Arc::new(attempt_from_wire(&attempt)?)),
+        Some(forwarded::Purpose::AskVerdict(internal::AskVerdict {})) => {
+            Purpose::Control(Control::AskVerdict)
+        }
+        Some(forwarded::Purpose::Resolve(internal::Resolve { is_committed, parts })) => {
+            let parts = parts.into_iter().map(PartId).collect();
+            Purpose::Control(Control::Resolve(if is_committed {
+                Verdict::Committed(parts)
+            } else {
+                Verdict::Aborted
+            }))
+        }
+    })
+}
+
+fn attempt_from_wire(attempt: &internal::Attempt) -> Result<Attempt, GridError> {
+    let id = |bytes: &[u8]| MessageId::from_bytes(bytes).map_err(|error| GridError::malformed("join", error));
+    Ok(Attempt {
+        id: id(&attempt.id)?,
+        root: attempt.root.parse().map_err(|error| GridError::malformed("join", error))?,
+        age: Age { since_ms: attempt.since_ms, message_id: id(&attempt.message_id)? },
     })
 }
 
@@ -136,6 +171,15 @@ mod tests {
             Purpose::Control(Control::Cancel(Cancel::Turn)),
             Purpose::Control(Control::Cancel(Cancel::Caller(7))),
             Purpose::Control(Control::Watch { seen: 7 }),
+            Purpose::Join(Arc::new(Attempt {
+                id: call,
+                root: agent("a"),
+                age: Age { since_ms: 7, message_id: turn },
+            })),
+            Purpose::Control(Control::AskVerdict),
+            Purpose::Control(Control::Resolve(Verdict::Aborted)),
+            Purpose::Control(Control::Resolve(Verdict::Committed(Vec::new()))),
+            Purpose::Control(Control::Resolve(Verdict::Committed(vec![PartId(7)]))),
         ] {
             assert_eq!(from_wire(to_wire(&purpose)), Ok(purpose));
         }

@@ -29,5 +29,6 @@ mod servers;
 mod shifts;
 mod subscriptions;
 mod topics;
+mod transactions;
 mod turns;
 mod workflows;

@@ -12,7 +12,7 @@ use afdg_types::{
     topics::{TOPIC_PARTITIONS_MAX, check_topic_name},
 };
 use prost_reflect::DescriptorPool;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The value of `retain` that sets no limit.
 const FOREVER: &str = "forever";
@@ -53,6 +53,12 @@ impl Declarations {
         let invalid = |problem: String| DeclarationError::new(agent_type, problem);
         check_indexes(&options.indexes).map_err(invalid)?;
         http_routes(&service.methods).map_err(invalid)?;
+        if let Some(stream) =
+            service.methods.iter().find(|method| method.server_streaming && is_transaction(method))
+        {
+            let why = "a stream follows only its own agent; remove the option, or return one response";
+            return Err(invalid(format!("declares the stream {} as a transaction, but {why}", stream.name)));
+        }
         Ok(Self {
             topics: topics(options.topics).map_err(invalid)?,
             indexes: options.indexes,
@@ -67,10 +73,21 @@ impl Declarations {
         service.and_then(|service| http_routes(&service.methods).ok()).unwrap_or_default()
     }
 
+    /// Returns the names of the type's methods with the option `(afdg.transaction)`.
+    pub fn transactions(agent_type: &str, descriptors: &[u8]) -> BTreeSet<String> {
+        let methods =
+            options::find_service(agent_type, descriptors).into_iter().flat_map(|service| service.methods);
+        methods.filter(is_transaction).map(|method| method.name).collect()
+    }
+
     /// Returns the type's subscriber of a topic.
     pub fn subscriber(&self, topic: &str) -> Option<&Subscriber> {
         self.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
     }
+}
+
+fn is_transaction(method: &Method) -> bool {
+    method.options.as_ref().is_some_and(|options| options.transaction)
 }
 
 fn http_routes(methods: &[Method]) -> Result<BTreeMap<String, HttpRoute>, String> {

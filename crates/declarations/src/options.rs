@@ -94,6 +94,8 @@ pub(crate) struct MethodOptions {
     pub subscribe: Option<SubscribeOptions>,
     #[prost(message, optional, tag = "50908")]
     pub http: Option<HttpOptions>,
+    #[prost(bool, tag = "50909")]
+    pub transaction: bool,
 }
 
 #[derive(Message)]

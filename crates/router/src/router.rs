@@ -121,6 +121,9 @@ impl Router {
             // The receiver remembers the call until then, so repeating it has no second effect.
             let repeats_end = || Instant::now() + Duration::from_millis(self.routes().settings.repeats_ms());
             let deadline = message.deadline.unwrap_or_else(repeats_end);
+            if message.purpose.releases_agents() {
+                return self.journey(&message, inner.table(), deadline).forward().await;
+            }
             // Calls that wait for a named limit can fill the router, and only the messages to that limit let them go on.
             // The same holds for calls that wait for code, and its layers.
             let is_counted = ![LIMIT_TYPE, LAYER_TYPE].contains(&message.agent.agent_type());

@@ -309,6 +309,8 @@ reasons! {
     HandlerCrashed = "HANDLER_CRASHED", Internal, Never;
     /// The agent, its type or the method is paused; the call got no turn.
     Paused = "PAUSED", Unavailable, Same;
+    /// The transaction has not got all of its agents in time, and has changed nothing. The message names the last obstacle.
+    TransactionConflict = "TRANSACTION_CONFLICT", Aborted, Never;
 }
 
 impl fmt::Display for Reason {

@@ -102,6 +102,15 @@ impl<T> FairQueue<T> {
         }
     }
 
+    /// Removes and returns all items of one flow, in their order.
+    pub fn take_flow(&mut self, name: &str) -> impl Iterator<Item = T> + use<T> {
+        let items = self.flows.remove(name).map(|flow| flow.items).unwrap_or_default();
+        self.is_served &= self.round.front().is_some_and(|first| first != name);
+        self.round.retain(|other| other != name);
+        self.items -= items.len();
+        items.into_iter().map(|(_, item)| item)
+    }
+
     /// Removes all items for which `keep` returns `false`.
     pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
         for flow in self.flows.values_mut() {

@@ -69,6 +69,8 @@ pub enum Feature {
     UsesOfKeys,
     /// Apps, their layers, and the permission to deploy them.
     Apps,
+    /// Transactions across agents.
+    Transactions,
 }
 
 impl Feature {
@@ -97,6 +99,7 @@ impl Feature {
             Self::NamedLimits | Self::Expiry | Self::ListCursors => 17,
             Self::PassedDeadlines | Self::UsesOfKeys => 18,
             Self::Apps => 19,
+            Self::Transactions => 20,
         }
     }
 

@@ -51,6 +51,8 @@ pub mod timeline;
 pub mod topic_options;
 pub mod topics;
 mod trace_context;
+#[doc(hidden)] // For the grid's own crates.
+pub mod transactions;
 mod type_limits;
 mod versions;
 pub mod waits;

@@ -44,6 +44,14 @@ pub const CALL_CHAIN_AGENTS_MAX: usize = 32;
 pub const TURN_CALLS_MAX: u32 = 10_000;
 /// Maximum number of calls that one turn has in flight at the same time.
 pub const TURN_CALLS_PARALLEL_MAX: usize = 256;
+/// Maximum number of calls of all turns of one transaction.
+pub const TRANSACTION_CALLS_MAX: usize = 256;
+/// Maximum total size of the effects of all turns of one transaction.
+pub const TRANSACTION_EFFECT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Time limit of one attempt of a transaction, from its first call.
+pub const TRANSACTION_ATTEMPT_MS_MAX: u64 = 10_000;
+/// Time for which a transaction is tried again after conflicts, unless a client waits for it with a deadline.
+pub const TRANSACTION_RETRY_MS_MAX: u64 = 30_000;
 /// Maximum number of calls in one `CallMany`.
 pub const CALL_MANY_CALLS_MAX: usize = 1_000;
 /// Maximum number of messages in one agent's mailbox.
@@ -191,7 +199,7 @@ pub const SERIES_INTERVALS: usize = 90;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 19;
+pub const FORMAT_VERSION: u32 = 20;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.

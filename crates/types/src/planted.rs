@@ -204,6 +204,34 @@ bugs! {
     NeededReleaseRetired = "needed-release-retired";
     /// A layer is deleted with its first release, although a later one shares it.
     SharedLayerDeleted = "shared-layer-deleted";
+    /// A call in a transaction is answered before its part is stored.
+    AnswerBeforePart = "answer-before-part";
+    /// A new leader does not hold the agents that have stored parts.
+    PartsForgotten = "parts-forgotten";
+    /// A read ignores the stored parts of its agent.
+    ReadIgnoresParts = "read-ignores-parts";
+    /// A participant drops its parts when it has waited for long.
+    PartsTimeOut = "parts-time-out";
+    /// A leader reports an attempt as aborted without proving that it still leads.
+    VerdictWithoutLog = "verdict-without-log";
+    /// A participant that knows no part acknowledges a commit without proving that it still leads.
+    ResolvedWithoutLog = "resolved-without-log";
+    /// A transaction ends although one of its turns has read a part that is not listed.
+    GapInParts = "gap-in-parts";
+    /// The parts of repeated calls take effect with the listed ones.
+    UnlistedPartsApplied = "unlisted-parts-applied";
+    /// The commit of a transaction overtakes earlier operations of its participants' types.
+    TransactionOvertakes = "transaction-overtakes";
+    /// The refusal of a transaction overtakes the operations whose effects it has read.
+    RefusalOvertakes = "refusal-overtakes";
+    /// A participant that refuses is released at once.
+    RefusalReleases = "refusal-releases";
+    /// A handler can catch the refusal of a turn that has changed other agents.
+    CaughtRefusalKeepsChanges = "caught-refusal-keeps-changes";
+    /// A shift omits the decisions of transactions.
+    DecisionsNotShifted = "decisions-not-shifted";
+    /// Participants learn of a commit before it is in the log.
+    ResolveBeforeCommit = "resolve-before-commit";
 }
 
 /// Whether this build supports planted bugs.

@@ -1,7 +1,10 @@
 //! The purpose of a message: a turn, or a control request about an earlier message.
 
-use crate::{AgentRef, MessageId};
-use std::time::Duration;
+use crate::{
+    AgentRef, MessageId,
+    transactions::{Attempt, Verdict},
+};
+use std::{sync::Arc, time::Duration};
 
 /// The method with which an operator deletes an agent. Region nodes handle it themselves, also for agents whose
 /// type no program provides any more. Clients can't call it.
@@ -20,11 +23,19 @@ pub enum Purpose {
     Send(Sending),
     /// Requests no turn.
     Control(Control),
+    /// Requests a turn whose effects are a part of this attempt. The response is a
+    /// [`PartAnswer`](crate::transactions::PartAnswer).
+    Join(Arc<Attempt>),
 }
 
 impl Purpose {
     pub fn has_turn(&self) -> bool {
         !matches!(self, Self::Control(_))
+    }
+
+    /// Returns `true` if held agents wait for the message, so that neither load nor a removed type may stop it.
+    pub fn releases_agents(&self) -> bool {
+        matches!(self, Self::Control(Control::AskVerdict | Control::Resolve(_)))
     }
 }
 
@@ -43,6 +54,11 @@ pub enum Control {
         /// The token that the previous watch has returned, or 0.
         seen: u64,
     },
+    /// Asks the root of the attempt with the message's id how it has ended. The response is an optional [`Verdict`].
+    AskVerdict,
+    /// Tells a participant how the attempt with the message's id has ended. If the verdict lists parts, the response means
+    /// that they have taken effect.
+    Resolve(Verdict),
 }
 
 /// The caller that no longer waits for a call.

@@ -138,7 +138,7 @@ pub(crate) fn stream_cursor(headers: &HeaderMap) -> Result<Option<String>, GridE
     let field = match purpose(headers, || 0)? {
         Purpose::Call => return Ok(single(headers, CURSOR)?.map(str::to_owned)),
         Purpose::Read { .. } => MAX_STALENESS,
-        Purpose::Send(_) | Purpose::Control(_) => MODE,
+        Purpose::Send(_) | Purpose::Control(_) | Purpose::Join(_) => MODE,
     };
     Err(GridError::malformed(field, format!("this method returns a stream; leave out {field}")))
 }

@@ -15,7 +15,11 @@ use afdg_region_machine::{
     op::{ForgetIds, SettleDeadLetter},
     table::steps::StepKey,
 };
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Slot, TypeLimits, topics::PartitionId};
+use afdg_types::{
+    AgentRef, CallError, GridError, MessageId, Slot, TypeLimits,
+    topics::PartitionId,
+    transactions::{Attempt, PartId},
+};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +43,23 @@ pub enum Effect<R> {
     /// The turn's oldest request for a record, of itself or of a step, is carried out. So the turn may continue.
     TurnRecorded {
         turn: TurnNumber,
+    },
+    /// The response to [`crate::Input::TurnWantsAttempt`].
+    AttemptBegun {
+        turn: TurnNumber,
+        attempt: Arc<Attempt>,
+    },
+    /// Asks the root of the attempt that holds `agent` for its verdict, and reports [`crate::Input::VerdictLearned`].
+    AskVerdict {
+        agent: AgentRef,
+        attempt: Arc<Attempt>,
+    },
+    /// Tells a participant that these parts are committed, until it has acknowledged that. Then reports
+    /// [`crate::Input::Resolved`].
+    Resolve {
+        agent: AgentRef,
+        attempt: MessageId,
+        parts: Vec<PartId>,
     },
     /// Aborts an inner turn, because its outer turn has ended. Its message gets another turn.
     AbortTurn {
@@ -117,6 +138,8 @@ pub struct StartTurn {
     /// The agents that wait for the turn, outermost first.
     pub chain: Vec<AgentRef>,
     pub reentries: Vec<MessageId>,
+    /// Present if the message is a call in a transaction.
+    pub attempt: Option<Arc<Attempt>>,
     /// The message's digest.
     pub digest: u128,
     /// The ordinal of the turn's first call or send. Above 0 only after a suspension.

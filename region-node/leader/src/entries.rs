@@ -2,24 +2,42 @@
 //!
 //! Operations wait in a fair queue between agent types. There is no timer: while the window is full, operations
 //! accumulate, and the next entry contains more of them.
+//!
+//! The operation of a transaction has to keep its place among those of all its agents. So while one waits, their types share
+//! one flow of the queue.
 
 use crate::{
-    history::Handled, input::Ticket, lane::LaneKey, leadership::Part, miscount::Miscount, now::Now,
-    overlay::TurnNumber, window::Window,
+    history::Handled,
+    input::Ticket,
+    lane::LaneKey,
+    leadership::{CommittedPart, CommittedTransaction, Part, Resolution},
+    miscount::Miscount,
+    now::Now,
+    overlay::TurnNumber,
+    window::Window,
 };
 use afdg_region_machine::{
     Command, Op,
     op::{
-        CommitTurn, ForgetFinished, ForgetIds, Next, ReplayRecords, RowChange, ScheduleChange, TrimPartition,
+        CommitTurn, ForgetFinished, ForgetIds, KeepResult, Next, Publication, ReplayRecords, RowChange,
+        ScheduleChange, TrimPartition,
     },
-    table::{fence::Fence, replies::TurnReply, schedules::Schedule, steps::StepState},
+    table::{
+        fence::Fence, outbox::OutgoingSend, parts::PostponedEffects, replies::TurnReply, schedules::Schedule,
+        steps::StepState,
+    },
 };
 use afdg_types::{
-    AgentRef, FairQueue, MessageId, Origin, limits,
+    AgentRef, CallError, FairQueue, MessageId, Origin, limits,
+    planted::{Bug, planted},
     steps::{PromiseId, StepResult},
     timeline::EVENT_RESULT_BYTES_MAX,
 };
-use std::{collections::VecDeque, time::Duration};
+use bytes::Bytes;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 /// Estimated size of an operation without the parts that can be large.
 const OP_BYTES: usize = 128;
@@ -28,6 +46,8 @@ const RECORD_BYTES: usize = 256;
 /// Maximum number of operations that are attached to another one. Further ones may go into the next entry. Enough for the
 /// refusals of all named sends of an agent.
 const ATTACHED_MAX: usize = 4 * limits::AGENT_SCHEDULES_MAX;
+/// The flow of the types that transactions connect. No type has this name.
+const SHARED_FLOW: &str = "/";
 
 pub(crate) struct Entries {
     term: u64,
@@ -35,6 +55,9 @@ pub(crate) struct Entries {
     waiting: FairQueue<Waiting>,
     /// The operations since [`Entries::begin_group`].
     group: Option<Vec<(Op, Then)>>,
+    /// The types in the [`SHARED_FLOW`], and the number of waiting operations that connect types.
+    shared_types: BTreeSet<String>,
+    connecting: usize,
     /// Number of waiting [`Op::KeepId`].
     waiting_keep_ids: usize,
     /// The follow-ups of each entry in flight, oldest entry first.
@@ -47,6 +70,8 @@ struct Waiting {
     then: Then,
     /// Operations that follow in the same entry.
     attached: Vec<(Op, Then)>,
+    /// It waits in the [`SHARED_FLOW`].
+    is_shared: bool,
 }
 
 /// The leader's next step after an operation is applied.
@@ -60,6 +85,15 @@ pub(crate) enum Then {
     /// The reply follows from the operation's outcome.
     BatchAppended(CommittedTurn),
     TurnSuspended(CommittedTurn),
+    /// The call `id` in a transaction gets its answer. `bytes` is the size of its request.
+    PartStored {
+        agent: AgentRef,
+        id: MessageId,
+        bytes: usize,
+        answer: Result<Bytes, CallError>,
+    },
+    TransactionCommitted(Box<CommittedTransaction>),
+    Resolved(Resolution),
     SendAccepted {
         message_id: MessageId,
         due_ms: Option<u64>,
@@ -135,18 +169,24 @@ pub(crate) enum Then {
 /// A turn whose effects are in the log.
 #[derive(Debug)]
 pub(crate) struct CommittedTurn {
-    pub agent: AgentRef,
+    pub effects: CommittedEffects,
     pub handled: Handled,
+    /// Size of the message's request.
+    pub bytes: usize,
+    /// Monotonic time at which the turn ended.
+    pub ended: Duration,
+}
+
+/// The effects of a turn that need the leader once they are committed.
+#[derive(Debug)]
+pub(crate) struct CommittedEffects {
+    pub agent: AgentRef,
     /// 0 for a message that was answered without a turn.
     pub number: TurnNumber,
     /// Receiver and request size of each send.
     pub sends: Vec<(AgentRef, usize)>,
     /// Names of the schedules that the turn has set (`true`) or cancelled (`false`).
     pub schedules: Vec<(String, bool)>,
-    /// Size of the message's request.
-    pub bytes: usize,
-    /// Monotonic time at which the turn ended.
-    pub ended: Duration,
 }
 
 impl Then {
@@ -154,18 +194,29 @@ impl Then {
     pub fn message_in_flight(&self) -> Option<(&AgentRef, usize)> {
         match self {
             Self::TurnCommitted { turn, .. } | Self::BatchAppended(turn) | Self::TurnSuspended(turn) => {
-                Some((&turn.agent, turn.bytes))
+                Some((&turn.effects.agent, turn.bytes))
             }
-            Self::AttemptFailed { agent, bytes, .. } => Some((agent, *bytes)),
+            Self::TransactionCommitted(committed) => {
+                Some((&committed.root.effects.agent, committed.root.bytes))
+            }
+            Self::AttemptFailed { agent, bytes, .. } | Self::PartStored { agent, bytes, .. } => {
+                Some((agent, *bytes))
+            }
             Self::PromiseCompleted { promise, bytes } => Some((&promise.agent, *bytes)),
             _ => None,
         }
     }
 
-    /// Returns the agent that has an uncommitted turn until the operation is applied.
-    pub fn agent_of_turn(&self) -> Option<&AgentRef> {
-        let (agent, _) = self.message_in_flight()?;
-        (!matches!(self, Self::PromiseCompleted { .. })).then_some(agent)
+    /// Returns the agent of each turn that is uncommitted until the operation is applied.
+    pub fn agents_of_turns(&self) -> impl Iterator<Item = &AgentRef> {
+        let has_turn = !matches!(self, Self::PromiseCompleted { .. } | Self::PartStored { .. });
+        let parts: &[CommittedPart] = match self {
+            Self::TransactionCommitted(committed) => &committed.parts,
+            Self::Resolved(resolution) => &resolution.parts,
+            _ => &[],
+        };
+        let own = self.message_in_flight().filter(|_| has_turn).map(|(agent, _)| agent);
+        own.into_iter().chain(parts.iter().map(|part| &part.effects.agent))
     }
 }
 
@@ -175,13 +226,15 @@ impl Entries {
             term,
             next_sequence: Fence::first_of(leadership) + 1,
             waiting: FairQueue::new(
-                |waiting| agent_type_of(&waiting.op),
+                |waiting| if waiting.is_shared { SHARED_FLOW } else { agent_type_of(&waiting.op) },
                 |waiting| {
                     let attached = waiting.attached.iter().map(|(op, then)| bytes_of(op, then));
                     bytes_of(&waiting.op, &waiting.then) + attached.sum::<usize>()
                 },
             ),
             group: None,
+            shared_types: BTreeSet::new(),
+            connecting: 0,
             waiting_keep_ids: 0,
             in_flight: VecDeque::new(),
             window: Window::new(now.elapsed()),
@@ -193,7 +246,39 @@ impl Entries {
         self.waiting_keep_ids += usize::from(matches!(op, Op::KeepId(_)));
         match &mut self.group {
             Some(group) => group.push((op, then)),
-            None => self.waiting.push(Waiting { op, then, attached: Vec::new() }),
+            None => self.enqueue(op, then, Vec::new()),
+        }
+    }
+
+    fn enqueue(&mut self, op: Op, then: Then, attached: Vec<(Op, Then)>) {
+        if connects_types(&op) {
+            self.connecting += 1;
+            for agent in op.agent().into_iter().chain(op.parts().iter().map(|part| &part.agent)) {
+                if self.shared_types.insert(agent.agent_type().to_owned()) {
+                    self.move_flow(agent.agent_type(), true);
+                }
+            }
+        }
+        let is_shared = self.connecting > 0 && self.shared_types.contains(agent_type_of(&op));
+        self.waiting.push(Waiting { op, then, attached, is_shared });
+    }
+
+    fn dequeue(&mut self) -> Option<Waiting> {
+        let waiting = self.waiting.pop()?;
+        if waiting.is_shared && connects_types(&waiting.op) {
+            self.connecting -= 1;
+            if self.connecting == 0 {
+                self.shared_types.clear();
+                self.move_flow(SHARED_FLOW, false);
+            }
+        }
+        Some(waiting)
+    }
+
+    /// Moves the operations of a flow into the shared one, or back into their types' own.
+    fn move_flow(&mut self, name: &str, is_shared: bool) {
+        for waiting in self.waiting.take_flow(name) {
+            self.waiting.push(Waiting { is_shared, ..waiting });
         }
     }
 
@@ -202,13 +287,12 @@ impl Entries {
         match (first, &mut self.group) {
             (None, _) => self.push(op, then),
             (Some(first), Some(group)) => group.extend([(first, Then::Nothing), (op, then)]),
-            (Some(first), None) => {
-                self.waiting.push(Waiting { op: first, then: Then::Nothing, attached: vec![(op, then)] })
-            }
+            (Some(first), None) => self.enqueue(first, Then::Nothing, vec![(op, then)]),
         }
     }
 
-    /// If `is_needed`, the operations until [`Entries::end_group`] go into one entry. They must be on the same agent.
+    /// If `is_needed`, the operations until [`Entries::end_group`] go into one entry. They must be on the agents of the
+    /// first one.
     pub fn begin_group(&mut self, is_needed: bool) {
         self.group = is_needed.then(Vec::new);
     }
@@ -216,7 +300,7 @@ impl Entries {
     pub fn end_group(&mut self) {
         let mut ops = self.group.take().into_iter().flatten();
         while let Some((op, then)) = ops.next() {
-            self.waiting.push(Waiting { op, then, attached: ops.by_ref().take(ATTACHED_MAX).collect() });
+            self.enqueue(op, then, ops.by_ref().take(ATTACHED_MAX).collect());
         }
     }
 
@@ -244,7 +328,7 @@ impl Entries {
         let (mut ops, mut follow_ups, mut bytes) = (Vec::with_capacity(most), Vec::with_capacity(most), 0);
         // The last operation may exceed the target. The entry still fits into a frame.
         while ops.len() < room && bytes < limits::ENTRY_BYTES_TARGET {
-            let Some(Waiting { op, then, attached }) = self.waiting.pop() else { break };
+            let Some(Waiting { op, then, attached, .. }) = self.dequeue() else { break };
             let mut add = |op: Op, then: Then| {
                 self.waiting_keep_ids -= usize::from(matches!(op, Op::KeepId(_)));
                 if is_needed(&op) {
@@ -305,11 +389,28 @@ fn agent_type_of(op: &Op) -> &str {
     agent.map_or("", AgentRef::agent_type)
 }
 
+/// Returns `true` if the operation is on agents of several types.
+fn connects_types(op: &Op) -> bool {
+    op.parts().iter().any(|part| part.agent.agent_type() != agent_type_of(op))
+        && !planted(Bug::TransactionOvertakes)
+}
+
 /// Returns the approximate number of bytes that an operation adds to an entry and to the rows.
 fn bytes_of(op: &Op, then: &Then) -> usize {
     let large = match op {
         Op::CommitTurn(op) => turn_bytes(op),
         Op::SuspendTurn(op) => turn_bytes(&op.turn) + op.request.len(),
+        Op::CommitTransaction(op) => {
+            let listed = op.decision.iter().flat_map(|decision| &decision.participants);
+            turn_bytes(&op.turn)
+                + listed.map(|(agent, parts)| agent.as_str().len() + 10 * parts.len()).sum::<usize>()
+        }
+        Op::PrepareTurn(op) => {
+            op.part.attempt.root.as_str().len() + op.part.effects.as_deref().map_or(0, postponed_bytes)
+        }
+        Op::ForgetDecisions(op) => {
+            op.attempts.iter().map(|(root, _)| root.as_str().len() + MessageId::BYTES).sum()
+        }
         Op::RecordStep(op) => match &op.step.state {
             StepState::Open { .. } => 0,
             StepState::Labelled { label } => label.len(),
@@ -361,6 +462,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::ForgetIds(_)
         | Op::ForgetFinished(_)
         | Op::CollectGarbage(_)
+        | Op::ResolveTurns(_)
         | Op::Upkeep(_)
         | Op::Recover(_)
         | Op::Restore(_)
@@ -368,23 +470,53 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::RemoveTombstones(_)
         | Op::ReleaseVersion(_) => 0,
     };
-    OP_BYTES + large + op.origin().map_or(0, Origin::bytes)
+    let parts = op.parts().iter().map(|part| {
+        let bytes = effect_bytes(&part.changes, &part.sends, &part.schedules, &part.origin);
+        part.agent.as_str().len() + part.origin.bytes() + bytes + publication_bytes(&part.publications)
+    });
+    OP_BYTES + large + parts.sum::<usize>() + op.origin().map_or(0, Origin::bytes)
 }
 
 fn turn_bytes(op: &CommitTurn) -> usize {
-    let rows = op.changes.iter().map(|change| match change {
+    effect_bytes(&op.changes, &op.sends, &op.schedules, &op.origin)
+        + publication_bytes(&op.publications)
+        + op.reply.bytes()
+}
+
+fn postponed_bytes(effects: &PostponedEffects) -> usize {
+    let PostponedEffects { changes, sends, schedules, records, copies, origin, .. } = effects;
+    let others =
+        records.iter().map(|record| 64 + record.content.bytes()).chain(copies.iter().map(KeepResult::bytes));
+    effect_bytes(changes, sends, schedules, origin) + origin.bytes() + others.sum::<usize>()
+}
+
+fn publication_bytes(publications: &[Publication]) -> usize {
+    publications.iter().map(|publication| 64 + publication.bytes()).sum()
+}
+
+/// Returns the approximate size of a change, without the origin that its row has too.
+pub(crate) fn schedule_bytes(change: &ScheduleChange) -> usize {
+    match change {
+        ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len(),
+        ScheduleChange::Cancel { name } => name.len(),
+    }
+}
+
+fn effect_bytes(
+    changes: &[RowChange],
+    sends: &[OutgoingSend],
+    schedules: &[ScheduleChange],
+    origin: &Origin,
+) -> usize {
+    let rows = changes.iter().map(|change| match change {
         RowChange::Put { key, value } => key.len() + value.len(),
         RowChange::Delete { key } => key.len(),
         RowChange::DropPrefix { prefix, .. } => prefix.len(),
     });
-    let origin = op.origin.bytes();
-    let sends = op.sends.iter().map(|send| 64 + send.method.len() + send.request.len() + origin);
-    let schedules = op.schedules.iter().map(|change| match change {
-        ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len() + origin,
-        ScheduleChange::Cancel { .. } => 0,
-    });
-    let publications = op.publications.iter().map(|publication| 64 + publication.bytes());
-    rows.chain(sends).chain(schedules).chain(publications).sum::<usize>() + op.reply.bytes()
+    let origin = origin.bytes();
+    let sends = sends.iter().map(|send| 64 + send.method.len() + send.request.len() + origin);
+    let schedules = schedules.iter().map(|change| schedule_bytes(change) + origin);
+    rows.chain(sends).chain(schedules).sum()
 }
 
 fn result_bytes(result: StepResult) -> usize {

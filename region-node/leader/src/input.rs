@@ -29,6 +29,7 @@ use afdg_types::{
     steps::StepResult,
     timeline::{EventEnd, Timeline},
     topics::{PartitionId, Topics},
+    transactions::{Attempt, ListedPart, Verdict},
     waits::{Awaiting, WAIT_BIT},
 };
 use bytes::Bytes;
@@ -48,7 +49,8 @@ pub enum Input<R> {
         method: String,
         caller: Option<Caller<R>>,
     },
-    /// A control message about the message `message_id` to `agent`. The reply says only that the right leader has got it.
+    /// A control message about the message `message_id` to `agent`. Except for transactions, the reply says only that the
+    /// right leader has got it.
     Signal {
         agent: AgentRef,
         message_id: MessageId,
@@ -69,6 +71,22 @@ pub enum Input<R> {
     TurnWantsRecord {
         agent: AgentRef,
         turn: TurnNumber,
+    },
+    /// A turn of a method with the option `(afdg.transaction)` is about to make its first call, and waits for its attempt.
+    TurnWantsAttempt {
+        agent: AgentRef,
+        turn: TurnNumber,
+    },
+    /// The response to [`crate::Effect::AskVerdict`]. `None` if the attempt is undecided, or its root has not answered.
+    VerdictLearned {
+        agent: AgentRef,
+        attempt: MessageId,
+        verdict: Option<Verdict>,
+    },
+    /// The response to [`crate::Effect::Resolve`].
+    Resolved {
+        agent: AgentRef,
+        attempt: MessageId,
     },
     /// A turn waits until one of its steps is recorded.
     TurnWantsStep {
@@ -176,6 +194,10 @@ pub enum Signal {
     Probe(Probe),
     /// A caller no longer waits for the message.
     Cancel(Cancel),
+    /// See [`afdg_types::Control::AskVerdict`].
+    AskVerdict,
+    /// See [`afdg_types::Control::Resolve`].
+    Resolve(Verdict),
 }
 
 /// Identifies a request of an operator or another server until its result is known.
@@ -196,6 +218,8 @@ pub struct Arrival<R> {
     pub reentries: Vec<MessageId>,
     /// Present if the sender does not wait for the turn.
     pub send: Option<Sending>,
+    /// Present for a call in a transaction.
+    pub attempt: Option<Arc<Attempt>>,
     /// The caller accepts data of this age, so any replica can respond. Such calls don't reach the leader.
     pub max_staleness: Option<Duration>,
     pub origin: Origin,
@@ -267,6 +291,15 @@ pub struct TurnNotes {
     pub resets: Vec<(String, StepResult)>,
     /// If the turn has failed, another attempt with the same code would fail too.
     pub is_hopeless: bool,
+    pub called: CalledParts,
+}
+
+/// The answers to the calls of a turn in a transaction.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct CalledParts {
+    pub parts: Vec<ListedPart>,
+    /// The error that has ended the transaction. It replaces the turn's result.
+    pub fatal: Option<CallError>,
 }
 
 impl TurnNotes {

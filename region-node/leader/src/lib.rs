@@ -17,6 +17,7 @@
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
 //! | `offers` | records of subscriptions that wait for room in the inbox |
 //! | `suspensions` | messages whose handlers have released their agents |
+//! | `transactions` | attempts, decisions, and the agents that they hold |
 //! | `promise_checks` | completions of promises whose values are being checked |
 //! | `partitions`, `review` | sizes and retention of topics' partitions |
 //! | `compactions` | partitions that wait for compaction, or are being compacted |
@@ -61,6 +62,7 @@ mod review;
 mod schedules;
 mod stored;
 mod suspensions;
+mod transactions;
 mod window;
 
 pub use admission::check_region;
@@ -70,7 +72,7 @@ pub use effect::{CheckPromise, Effect, Known, ReadRows, Role, StartRead, StartTu
 pub use history::{AgentHistory, Details, Failure, Handled, History, Interval, Rates, Traffic};
 pub use inbox::unfinished::UnfinishedSend;
 pub use input::{
-    Arrival, Attach, CallSummary, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
+    Arrival, Attach, CallSummary, CalledParts, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
     OperatorCommand, RowsRead, RunFailure, Signal, Ticket, TurnEnd, TurnNotes, WaitingCall,
 };
 pub use lane::LaneKey;
@@ -88,3 +90,4 @@ pub use pace::{QueuedHandler, RunningHandler, RunningHandlers};
 pub use partitions::requested_partition;
 pub use program::{Program, outline_of};
 pub use review::{Review, Reviewed};
+pub use transactions::StoredPart;

@@ -1,6 +1,6 @@
 //! A message that waits for its turn or has it.
 
-use crate::input::Arrival;
+use crate::{input::Arrival, now::Now};
 use afdg_region_machine::{
     CallsMade, Suspended,
     table::{
@@ -9,9 +9,13 @@ use afdg_region_machine::{
         replies::TurnReply,
     },
 };
-use afdg_types::{AgentRef, MessageId, MessageIdKind, MessageKind, Origin, Reason, steps::Resumed};
+use afdg_types::{
+    AgentRef, MessageId, MessageIdKind, MessageKind, Origin, Reason,
+    steps::Resumed,
+    transactions::{Age, Attempt},
+};
 use bytes::Bytes;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// Separates the reason for which a send gets no further turn from the error of its last turn.
 const LAST_ATTEMPT: &str = ". Its last attempt failed with ";
@@ -39,6 +43,39 @@ pub(crate) struct Message {
     pub suspended: Option<Box<Suspended>>,
     /// See [`RecordedTurn::parent`]. Set when a turn begins.
     pub parent_of_use: Option<MessageId>,
+    pub transaction: Option<Box<InTransaction>>,
+}
+
+/// The place of a message in a transaction.
+#[derive(Clone, Debug)]
+pub(crate) enum InTransaction {
+    /// A turn of the attempt has made this call.
+    Call(Arc<Attempt>),
+    /// The message has begun an attempt in this leadership.
+    Root(Retries),
+}
+
+/// The attempts of a transaction so far.
+#[derive(Clone, Debug)]
+pub(crate) struct Retries {
+    age: Age,
+    /// Monotonic time of the first attempt.
+    pub since: Duration,
+    /// Number of attempts that have ended with a conflict, and the description of the last one.
+    pub conflicts: u32,
+    pub cause: String,
+    /// The end of the backoff, in monotonic time.
+    pub not_before: Duration,
+}
+
+impl Retries {
+    /// Returns the text for the caller of a transaction that is given up.
+    pub fn explain(&self) -> String {
+        format!(
+            "the transaction has changed nothing in {} attempts. The last one has ended because {}",
+            self.conflicts, self.cause
+        )
+    }
 }
 
 /// The earlier attempts of a send.
@@ -75,6 +112,7 @@ impl Message {
             version: None,
             suspended: None,
             parent_of_use: None,
+            transaction: arrival.attempt.clone().map(|attempt| Box::new(InTransaction::Call(attempt))),
         }
     }
 
@@ -104,6 +142,7 @@ impl Message {
             suspended,
             origin: send.origin,
             parent_of_use: None,
+            transaction: None,
         }
     }
 
@@ -123,7 +162,32 @@ impl Message {
             origin,
             version: turn.version,
             parent_of_use: turn.parent,
+            transaction: None,
         }
+    }
+
+    /// Returns the attempt if the message is a call in a transaction.
+    pub fn attempt(&self) -> Option<&Arc<Attempt>> {
+        if let InTransaction::Call(attempt) = self.transaction.as_deref()? { Some(attempt) } else { None }
+    }
+
+    pub fn retries(&self) -> Option<&Retries> {
+        if let InTransaction::Root(retries) = self.transaction.as_deref()? { Some(retries) } else { None }
+    }
+
+    pub fn retries_mut(&mut self) -> Option<&mut Retries> {
+        if let InTransaction::Root(retries) = self.transaction.as_deref_mut()? { Some(retries) } else { None }
+    }
+
+    /// Returns the age of the transaction that the message begins. The first call sets it.
+    pub fn age(&mut self, now: Now) -> Age {
+        if let Some(retries) = self.retries() {
+            return retries.age;
+        }
+        let (age, since) = (Age { since_ms: now.wall_ms(), message_id: self.id }, now.elapsed());
+        let retries = Retries { age, since, conflicts: 0, cause: String::new(), not_before: since };
+        self.transaction = Some(Box::new(InTransaction::Root(retries)));
+        age
     }
 
     /// Returns the agent that has sent the message, if it is an agent's send.

@@ -90,9 +90,11 @@ impl Schedules {
     }
 
     /// Validates the changes of an ended turn. Fails as a whole if one is invalid, or if there would be too many schedules.
-    pub fn check(
+    /// `postponed` are the changes of earlier turns in the same transaction.
+    pub fn check<'a>(
         &self,
         agent: &AgentRef,
+        postponed: impl Iterator<Item = &'a ScheduleChange>,
         changes: Vec<TurnSchedule>,
         now_ms: u64,
     ) -> Result<Vec<ScheduleChange>, String> {
@@ -103,6 +105,9 @@ impl Schedules {
         let mut names: BTreeSet<String> =
             states.filter(|(_, state)| state.is_expected).map(|(name, _)| name.to_string()).collect();
         let (before, wanted) = (names.len(), changes);
+        for (name, is_set) in postponed.map(name_and_state) {
+            _ = if is_set { names.insert(name) } else { names.remove(&name) };
+        }
         let mut changes = Vec::with_capacity(wanted.len());
         for change in wanted {
             match change {
@@ -420,7 +425,10 @@ mod tests {
         let (name, missed, method, request) =
             ("n".to_owned(), Default::default(), "M".to_owned(), Default::default());
         let set = TurnSchedule::Set { name, when, missed, agent: agent.clone(), method, request };
-        schedules.check(&agent, vec![set], 0).map(|changes| schedules.expect(&agent, &changes)).is_ok()
+        schedules
+            .check(&agent, [].iter(), vec![set], 0)
+            .map(|changes| schedules.expect(&agent, &changes))
+            .is_ok()
     }
 
     #[test]

@@ -2,11 +2,11 @@
 //!
 //! Another thread may apply entries between two reads. So a row that another row refers to may be missing.
 
-use crate::{Backlog, ReadRows, RowsRead, UnfinishedSend};
+use crate::{Backlog, ReadRows, RowsRead, StoredPart, UnfinishedSend};
 use afdg_region_machine::table::{
-    dead_letters, definitions, garbage,
+    dead_letters, decisions, definitions, garbage,
     inbox::{self, AcceptedSend},
-    outbox, ownership, partitions, recorded_turns, replies, schedules, steps,
+    outbox, ownership, partitions, parts, recorded_turns, replies, schedules, steps,
 };
 use afdg_region_machine::{op::ForgetFinished, table::finished};
 use afdg_types::{
@@ -120,7 +120,10 @@ fn accepted_send(rows: &dyn Rows, id: MessageId) -> Result<Option<AcceptedSend>,
 impl Backlog {
     /// Reads what earlier leaders have left. All of their entries must be applied.
     pub fn read(rows: &dyn Rows) -> Result<Self, RowsError> {
+        let parts = parts::all(rows)?.into_iter().map(|(agent, _, part)| StoredPart::new(agent, part));
         let mut backlog = Self {
+            parts: parts.collect::<Result<_, _>>()?,
+            decisions: decisions::all(rows)?,
             recorded_turns: recorded_turns::all(rows)?,
             inbox: UnfinishedSend::read_all(rows)?,
             outbox: outbox::all(rows)?,
@@ -133,6 +136,9 @@ impl Backlog {
         };
         if planted(Bug::RecordedTurnForgotten) {
             backlog.recorded_turns.clear();
+        }
+        if planted(Bug::PartsForgotten) {
+            backlog.parts.clear();
         }
         if planted(Bug::InboxForgotten) {
             backlog.inbox.clear();

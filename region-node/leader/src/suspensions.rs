@@ -234,8 +234,8 @@ impl Suspensions {
     }
 
     /// Marks the messages of an agent that the message `by` has deleted. Returns them with their due times.
-    pub fn mark_deleted(&mut self, agent: &AgentRef, by: MessageId) -> Vec<(MessageId, u64)> {
-        let ids = self.by_agent.get(agent).into_iter().flatten().filter(|id| **id != by);
+    pub fn mark_deleted(&mut self, agent: &AgentRef, by: Option<MessageId>) -> Vec<(MessageId, u64)> {
+        let ids = self.by_agent.get(agent).into_iter().flatten().filter(|id| Some(**id) != by);
         let marked = ids.filter_map(|id| {
             let known = self.messages.get_mut(id)?;
             known.is_deleted = true;

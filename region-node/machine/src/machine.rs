@@ -137,13 +137,11 @@ impl RegionMachine {
         for op in &command.ops {
             let is_first = outcomes.is_empty() && Fence::begins(command.sequence);
             let outcome = self.apply_with_indexes(op, is_first, rows)?;
-            if let (Some(turn), OpOutcome::Committed { .. } | OpOutcome::Suspended { .. }) =
-                (op.turn(), &outcome)
-            {
-                events.add(&turn.agent, &turn.publications);
+            for turn in op.effects().filter(|_| outcome.commits_events()) {
+                events.add(turn.agent, turn.publications);
                 let is_marked_type = self.marked_types.contains(turn.agent.agent_type());
                 if is_marked_type && !turn.changes.is_empty() && !planted(Bug::IdleMarkKept) {
-                    idle::delete(rows, &turn.agent)?;
+                    idle::delete(rows, turn.agent)?;
                 }
             }
             outcomes.push(outcome);
@@ -185,6 +183,17 @@ impl RegionMachine {
                 }
                 outcome
             }
+            Op::CommitTransaction(op) => {
+                let outcome = op.apply(term, has_refusals, numbers, rows)?;
+                // An earlier attempt of a send may have run a version of the method that had steps.
+                if self.has_steps && op.turn.accepted && outcome.commits_events() {
+                    steps::delete(rows, &op.turn.agent, op.turn.message_id)?;
+                }
+                outcome
+            }
+            Op::PrepareTurn(op) => op.apply(term, has_refusals, rows)?,
+            Op::ResolveTurns(op) => op.apply(term, has_refusals, numbers, rows)?,
+            Op::ForgetDecisions(op) => op.apply(rows),
             Op::SuspendTurn(op) => op.apply(term, has_refusals, numbers, rows)?,
             Op::RecordStep(op) => {
                 self.has_steps = true;
@@ -261,6 +270,8 @@ impl RegionMachine {
         match outcome {
             OpOutcome::Duplicate { .. } | OpOutcome::RefusedOccupied => self.has_refusals = true,
             OpOutcome::Committed { .. }
+            | OpOutcome::Resolved { .. }
+            | OpOutcome::TransactionCommitted { .. }
             | OpOutcome::Appended(_)
             | OpOutcome::RefusedBase
             | OpOutcome::RefusedGone

@@ -2,7 +2,7 @@
 
 use crate::table::{
     dead_letters, entities, finished, idle, inbox, indexes, owned_rows::OwnedRows, ownership, partitions,
-    recorded_turns, replies, restore, schedules, steps,
+    parts, recorded_turns, replies, restore, schedules, steps,
 };
 use afdg_types::{Rows, RowsError, SlotSet, limits::STUCK_ERROR_BYTES_MAX};
 
@@ -29,6 +29,8 @@ pub enum Violation {
     UnmatchedFinished(String),
     #[error("the mark of an idle agent has no data, or its type is not listed: {0}")]
     UnmatchedMark(String),
+    #[error("a part lacks its predecessor, or its agent has a recorded turn: {0}")]
+    UnmatchedPart(String),
     #[error("a step has outlived its message: {0}")]
     OrphanedStep(String),
     #[error("an entity row's key can't be read or lies in a wrong slot: {0}")]
@@ -90,6 +92,7 @@ fn validate_served(rows: &dyn Rows) -> Result<(), Violation> {
     }
     if !restore::is_running(rows)? {
         validate_steps(rows)?;
+        parts::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedPart(what)))?;
         idle::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedMark(what)))?;
         partitions::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedSegments(what)))?;
     }

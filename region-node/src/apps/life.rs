@@ -117,7 +117,14 @@ impl Shared {
         let name = ReleaseName { app: slot.release.app.as_str().into(), number: slot.release.number };
         let log = ReleaseLog::new(&self.log, name.clone());
         let host = self.loader.start(&slot.release, staffing_of(slot.role()), log).await?;
-        Ok(Arc::new(Loaded { host, name, lost: CancellationToken::new(), was_used: AtomicBool::new(true) }))
+        let marks = crate::executor::marks::Marks::of(&host.types());
+        Ok(Arc::new(Loaded {
+            host,
+            name,
+            marks,
+            lost: CancellationToken::new(),
+            was_used: AtomicBool::new(true),
+        }))
     }
 
     async fn store(&self, slot: &Slot) -> Result<(), String> {

@@ -1,6 +1,7 @@
 //! The state of one release on this node, as turns and reports see it. `life` changes it.
 
 use super::RunningRelease;
+use crate::executor::marks::Marks;
 use afdg_proto::pb::admin::{ReleaseOnNode, release_on_node};
 use afdg_runtime::handler_log::ReleaseName;
 use afdg_types::{GridError, Reason, apps::Release};
@@ -59,6 +60,7 @@ pub(super) enum State {
 pub struct Loaded {
     pub host: Arc<dyn RunningRelease>,
     pub name: ReleaseName,
+    pub marks: Marks,
     /// Cancelled before the workers end under their turns.
     pub(super) lost: CancellationToken,
     pub(super) was_used: AtomicBool,

@@ -13,6 +13,7 @@ mod permits;
 mod promises;
 mod reruns;
 mod steps;
+mod transaction;
 mod waits;
 
 pub use cancel::cancel_call;
@@ -30,10 +31,15 @@ use afdg_runtime::{Hop, Tracer};
 use afdg_types::{
     AgentRef, Backoff, CallError, GridError, MessageId, Origin, Purpose, Reason, RegionId, Retry,
     planted::{Bug, planted},
+    transactions::Attempt,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{
     sync::{Notify, OnceCell},
     time::Instant,
@@ -72,6 +78,8 @@ pub struct Caller {
     pub chain: Vec<AgentRef>,
     /// Those calls of the chain during which messages of the chain may enter the waiting agent, outermost first.
     pub reentries: Vec<MessageId>,
+    /// Present if the turn is that of a call in a transaction.
+    pub attempt: Option<Arc<Attempt>>,
     /// The turn is recorded already.
     pub is_recorded: bool,
     /// The time from which the age of the calls counts, milliseconds since the Unix epoch.
@@ -111,6 +119,7 @@ struct Inner {
     /// `None` for a read-only turn. It has no effects, so it is never recorded and never runs again.
     turn: Option<TurnHandle>,
     recorded: OnceCell<()>,
+    transaction: OnceLock<Box<transaction::Transaction>>,
     runs: Mutex<Runs>,
     stops: Notify,
     seed: u64,
@@ -208,7 +217,11 @@ impl Calls {
             notes: Default::default(),
             queueing: Default::default(),
         };
+        let joined = caller
+            .attempt
+            .map(|attempt| transaction::Transaction::new(Some(attempt), router.new_message_id()));
         let inner = Inner {
+            transaction: joined.map_or_else(OnceLock::new, OnceLock::from),
             lacks_version: caller.lacks_version,
             services: caller.services,
             origin,
@@ -339,6 +352,11 @@ impl Calls {
         if inner.is_inner {
             return Err(inner.refuse_inner(&agent).into());
         }
+        if let Some((transaction, turn)) = inner.transaction.get().zip(inner.turn.as_ref()) {
+            // Boxed, so that the future of an ordinary call stays small.
+            return Box::pin(self.call_in((transaction, turn), ordinal, (agent, method, request), until_ms))
+                .await;
+        }
         inner.program.check_chain(&inner.chain, &agent)?;
         let _in_progress = inner.start_waiting();
         if !planted(Bug::CallBeforeRecord) {
@@ -374,7 +392,7 @@ impl Calls {
         }
         inner.begin_call_event(id, &agent, method);
         let _waits = inner.turn.as_ref().map(|turn| turn.start_call(ordinal, id, agent.clone(), method));
-        let cancel = inner.cancel_from(until_ms, agent.clone(), id);
+        let cancel = cancel::cancel_from(&inner.router, until_ms, agent.clone(), id);
         let span = inner.tracer.start(Hop::Call, &inner.origin, &agent, method).with_message_id(id);
         let message = OutgoingMessage {
             agent,

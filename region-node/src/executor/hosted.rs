@@ -2,6 +2,7 @@
 
 use super::{
     broken_handlers::BrokenHandlers,
+    marks::Marks,
     system_types::{WithSystemTypes, system_types},
 };
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
     executor::threads::HandlerThreads,
     server::declared::Declared,
 };
-use afdg_agent::host::{AgentHost, TypeDescription};
+use afdg_agent::host::{AgentHost, Turn, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
 use afdg_region_leader::Program;
 use afdg_runtime::{World, handler_log::HandlerLog};
@@ -29,6 +30,7 @@ pub struct Hosted {
     pub host: Arc<dyn AgentHost>,
     /// The types of `host` as leaders see them.
     pub program: Arc<Program>,
+    marks: Arc<Marks>,
     /// The versions that the node reports, which exclude the system types.
     pub versions: Arc<ProgramVersions>,
     /// The declarations of the node's own program.
@@ -68,6 +70,7 @@ impl Hosted {
         Self {
             host,
             program,
+            marks: Arc::new(Marks::of(&types)),
             versions,
             own_declared: declared,
             loader,
@@ -115,6 +118,11 @@ impl Hosted {
                     .map(Some)
             }
         }
+    }
+
+    /// Returns `true` if the turn's method is a transaction in a result of [`Self::release_for`].
+    pub fn is_transaction(&self, release: Option<&Loaded>, turn: &Turn) -> bool {
+        release.map_or(&*self.marks, |loaded| &loaded.marks).has(turn)
     }
 
     /// Returns the host of a result of [`Self::release_for`].

@@ -6,6 +6,7 @@ pub mod calls;
 pub mod crashes;
 pub mod handler_log;
 pub mod hosted;
+pub mod marks;
 pub mod promise_check;
 pub mod reentry;
 pub mod running_actions;

@@ -51,6 +51,7 @@ pub fn calls_of(agent: &AgentRef) -> Calls {
 pub fn caller_of(agent: &AgentRef) -> Caller {
     let id = MessageId::from_router(1, 1);
     Caller {
+        attempt: None,
         agent: agent.clone(),
         message_id: id,
         parent: id,

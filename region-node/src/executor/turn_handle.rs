@@ -3,8 +3,8 @@
 use super::RunResult;
 use afdg_region_leader::{TurnNumber, WaitingCall};
 use afdg_region_machine::op::RecordStep;
-use afdg_types::{AgentRef, MessageId};
-use std::time::Duration;
+use afdg_types::{AgentRef, MessageId, transactions::Attempt};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -25,6 +25,8 @@ pub enum TurnProgress {
         step: Option<Box<WantedStep>>,
         recorded: oneshot::Sender<()>,
     },
+    /// The turn is the root of a transaction, and waits for its attempt.
+    WantsAttempt(oneshot::Sender<Arc<Attempt>>),
     CallStarted {
         ordinal: u32,
         call: WaitingCall,
@@ -71,6 +73,17 @@ impl TurnHandle {
         self.report(TurnProgress::WantsRecord { step, recorded });
         if waiting.await.is_err() {
             std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns once the leader knows the attempt, and so can answer questions about it. Never returns if the leadership ends
+    /// before.
+    pub async fn begin_attempt(&self) -> Arc<Attempt> {
+        let (begun, waiting) = oneshot::channel();
+        self.report(TurnProgress::WantsAttempt(begun));
+        match waiting.await {
+            Ok(attempt) => attempt,
+            Err(_) => std::future::pending().await,
         }
     }
 

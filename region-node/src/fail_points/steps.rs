@@ -18,6 +18,9 @@ pub fn reach(fail_points: FailPoints, moment: Moment, op: &Op) {
 fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
     Some(match op {
         Op::CommitTurn(turn) => (step_of_turn(turn), &turn.agent),
+        Op::CommitTransaction(op) => (step_of_turn(&op.turn), &op.turn.agent),
+        Op::PrepareTurn(op) => (Step::RecordTurn, &op.agent),
+        Op::ResolveTurns(op) => (Step::RecordedTurn, &op.agent),
         Op::RecordTurn(op) => (Step::RecordTurn, &op.agent),
         Op::RecordStep(op) => (Step::RecordStep, &op.key.agent),
         Op::SuspendTurn(op) => (Step::Suspend, &op.turn.agent),
@@ -59,6 +62,7 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         | Op::AcceptRecords(_)
         | Op::SavePositions(_)
         | Op::MarkIdle(_)
+        | Op::ForgetDecisions(_)
         | Op::ReleaseVersion(_) => {
             return None;
         }
@@ -96,6 +100,8 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         OpOutcome::Committed { .. }
         | OpOutcome::Appended { .. }
         | OpOutcome::Recorded
+        | OpOutcome::Resolved { .. }
+        | OpOutcome::TransactionCommitted { .. }
         | OpOutcome::Suspended { .. }
         | OpOutcome::Completed { .. }
         | OpOutcome::Woken { .. }

@@ -167,6 +167,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
             parent: nobody,
             chain: Vec::new(),
             reentries: Vec::new(),
+            attempt: None,
             is_recorded: false,
             turn_ms: 0,
             seed: 0,

@@ -217,6 +217,7 @@ mod tests {
                 chain: Vec::new(),
                 reentries: Vec::new(),
                 send: None,
+                attempt: None,
                 max_staleness: None,
                 caller: self.caller(number),
                 arrived: Duration::ZERO,

@@ -6,6 +6,7 @@ use super::{
     event::{Event, Question},
     rows::{Batch, RowReader},
     turns::{RunningRead, RunningTask},
+    verdicts,
 };
 use crate::{
     executor::{
@@ -70,6 +71,8 @@ pub struct EffectRunner {
     awaited_permits: Arc<Semaphore>,
     compactions: JoinSet<()>,
     promise_checks: JoinSet<()>,
+    /// Each asks for the verdict of a transaction, or tells one.
+    verdicts: JoinSet<()>,
     /// Entries in flight, oldest first. With fail points, also their operations.
     entries: FuturesOrdered<BoxFuture<'static, Result<Outcome, WriteError>>>,
     operations: VecDeque<Vec<Op>>,
@@ -118,6 +121,7 @@ impl EffectRunner {
             awaited_permits: Arc::new(Semaphore::new(scale.of(AWAITED_MAX))),
             compactions: JoinSet::new(),
             promise_checks: JoinSet::new(),
+            verdicts: JoinSet::new(),
             entries: FuturesOrdered::new(),
             operations: VecDeque::new(),
             rows: RowReader::default(),
@@ -158,6 +162,28 @@ impl EffectRunner {
                 if let Some(task) = self.turns.get_mut(&turn) {
                     task.recorded();
                 }
+            }
+            Effect::AttemptBegun { turn, attempt } => {
+                if let Some(task) = self.turns.get_mut(&turn) {
+                    task.attempt_begun(attempt);
+                }
+            }
+            Effect::AskVerdict { agent, attempt } => {
+                let router = Arc::clone(&self.here.router);
+                self.exchange_verdict(async move {
+                    Input::VerdictLearned {
+                        agent,
+                        attempt: attempt.id,
+                        verdict: verdicts::ask(&router, &attempt).await,
+                    }
+                });
+            }
+            Effect::Resolve { agent, attempt, parts } => {
+                let router = Arc::clone(&self.here.router);
+                self.exchange_verdict(async move {
+                    verdicts::resolve(&router, &agent, attempt, parts).await;
+                    Input::Resolved { agent, attempt }
+                });
             }
             Effect::PromiseCompleted { turn } => {
                 if let Some(task) = self.turns.get(&turn) {
@@ -265,9 +291,19 @@ impl EffectRunner {
             }
             Signal::Cancel(cancel) => Control::Cancel(cancel),
             Signal::Probe(probe) => Control::Probe(probe),
+            Signal::AskVerdict => Control::AskVerdict,
+            Signal::Resolve(verdict) => Control::Resolve(verdict),
         };
         let message = OutgoingMessage::control(agent, id, Instant::now() + SIGNAL_TIMEOUT, control);
         tokio::spawn(async move { router.call(message).await });
+    }
+
+    fn exchange_verdict(&mut self, exchange: impl Future<Output = Input<ReplyTo>> + Send + 'static) {
+        let (events, leadership) = (self.events.clone(), self.leadership);
+        while self.verdicts.try_join_next().is_some() {}
+        self.verdicts.spawn(async move {
+            let _ = events.send(Event::Input { leadership, input: exchange.await });
+        });
     }
 
     /// Waits until a message to another agent has its result.
@@ -426,6 +462,10 @@ impl EffectRunner {
                     Some(step) => Input::TurnWantsStep { turn, suspends: step.suspends, op: step.op },
                     None => Input::TurnWantsRecord { agent, turn },
                 }
+            }
+            TurnProgress::WantsAttempt(begun) => {
+                self.turns.get_mut(&turn)?.wait_for_attempt(begun);
+                Input::TurnWantsAttempt { agent, turn }
             }
             TurnProgress::CallStarted { ordinal, call } => Input::CallStarted { agent, turn, ordinal, call },
             TurnProgress::CallEnded { ordinal } => Input::CallEnded { agent, turn, ordinal },

@@ -40,6 +40,7 @@ mod rows;
 mod stale_reads;
 mod starting;
 mod turns;
+mod verdicts;
 
 pub use event::Hold;
 pub use handle::{HoldGuard, RegionHandle, not_leader};

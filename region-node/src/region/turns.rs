@@ -20,11 +20,15 @@ use afdg_region_leader::{
     Arrival, Overlay, Role, RunFailure, RunningHandler, RunningHandlers, StartRead, StartTurn, TurnEnd,
     TurnNumber,
 };
-use afdg_region_machine::CallsMade;
+use afdg_region_machine::{CallsMade, table::parts};
 use afdg_runtime::{Hop, Span, handler_log::HandlerScope};
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, MessageKind, Origin, Reason, Rows, Slot, steps::Resumed,
-    timeline::Timeline, topics::PARTITION_TYPE,
+    AgentRef, CallError, GridError, MessageId, MessageKind, Origin, Reason, Rows, Slot,
+    planted::{Bug, planted},
+    steps::Resumed,
+    timeline::Timeline,
+    topics::PARTITION_TYPE,
+    transactions::Attempt,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -54,6 +58,8 @@ pub struct RunningTask {
     span: Span,
     /// One item for each record of the turn or of a step that is not applied yet, in the order of the log.
     recorded: VecDeque<oneshot::Sender<()>>,
+    /// Present while the turn waits for its attempt.
+    attempt: Option<oneshot::Sender<Arc<Attempt>>>,
     /// What the turn has read, if messages of its call chain may enter its agent.
     reentry: Option<Arc<Reentry>>,
     /// The same of the outer turn, for an inner turn.
@@ -115,12 +121,15 @@ impl RunningTask {
             turn_ms_max,
             handlers,
             program,
+            attempt,
             ..
         } = start;
         let agent = turn.agent.clone();
         let is_inner = matches!(role, Role::Inner { .. });
         let span = start_span(here, &turn);
+        let is_reentrant = !is_inner && attempt.is_none() && program.is_reentrant(agent.agent_type());
         let caller = Caller {
+            attempt,
             agent: agent.clone(),
             message_id: turn.message_id,
             parent: turn.parent,
@@ -141,7 +150,6 @@ impl RunningTask {
             origin: turn.origin.with_trace(span.context()),
             tracer: here.world.tracer.clone(),
         };
-        let is_reentrant = !is_inner && program.is_reentrant(agent.agent_type());
         let calls = Calls::new(caller, Arc::clone(&here.router), program, Some(handle.clone()));
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
         // Boxed, because the runtime would copy the large future several times.
@@ -165,6 +173,7 @@ impl RunningTask {
             span,
             task: tokio::spawn(run).abort_handle(),
             recorded: VecDeque::new(),
+            attempt: None,
             reentry,
             outer: outer.and_then(|outer| outer.reentry.clone()),
         }
@@ -178,6 +187,16 @@ impl RunningTask {
     pub fn recorded(&mut self) {
         if let Some(recorded) = self.recorded.pop_front() {
             let _ = recorded.send(());
+        }
+    }
+
+    pub fn wait_for_attempt(&mut self, begun: oneshot::Sender<Arc<Attempt>>) {
+        self.attempt = Some(begun);
+    }
+
+    pub fn attempt_begun(&mut self, attempt: Arc<Attempt>) {
+        if let Some(begun) = self.attempt.take() {
+            let _ = begun.send(attempt);
         }
     }
 
@@ -277,6 +296,9 @@ async fn run_turn(task: TurnTask) {
             Ok(release) => release,
             Err(failure) => break Err(failure),
         };
+        if hosted.is_transaction(release.as_deref(), turn) {
+            calls.begin_transaction();
+        }
         let started = Instant::now();
         let is_limited = || {
             let since = calls.computes_since(started);
@@ -297,7 +319,9 @@ async fn run_turn(task: TurnTask) {
             error = calls.stopped() => Err(RunFailure::Stopped(error)),
             error = lost(release.as_deref()) => break Err(RunFailure::NoCode(error)),
         };
-        if result.is_ok() {
+        if calls.is_in_transaction() {
+            Box::pin(calls.await_answers_unless_stopped()).await;
+        } else if result.is_ok() {
             calls.check_unlisted().await;
         }
         if turn.agent.agent_type() == PARTITION_TYPE
@@ -393,7 +417,7 @@ impl RunningRead {
         read
     }
 
-    /// Runs the handler and replies. Returns the message if its reads never fit together, and the error if it has failed.
+    /// Runs the handler and replies. Returns the message if it needs a normal turn, and the error if it has failed.
     async fn run(
         &self,
         here: &NodeContext,
@@ -412,11 +436,15 @@ impl RunningRead {
             Err(error) => return (None, self.reply(Err(error.into()))),
         };
         let (release, program) = (release.as_deref(), Arc::clone(&here.hosted.code().program));
+        if here.hosted.is_transaction(release, &turn) || self.may_miss_parts(&rows) {
+            return (self.message.lock().0.take(), None);
+        }
         for _ in 0..READ_ATTEMPTS {
             // Another attempt may make other calls, so its calls get new ids.
             let parent = MessageId::from_router(turn.now_ms, here.world.entropy.random_u128());
             let span = start_span(here, &turn);
             let caller = Caller {
+                attempt: None,
                 agent: turn.agent.clone(),
                 message_id: turn.message_id,
                 parent,
@@ -478,6 +506,15 @@ impl RunningRead {
             return (None, self.reply(response));
         }
         (self.message.lock().0.take(), None)
+    }
+
+    /// Returns `true` for a stale read of an agent that a transaction holds. That may have responded long ago. For other reads,
+    /// the leader has checked this.
+    fn may_miss_parts(&self, rows: &AgentRows) -> bool {
+        let is_stale = self.message.lock().0.as_ref().is_some_and(|call| call.max_staleness.is_some());
+        is_stale
+            && !planted(Bug::ReadIgnoresParts)
+            && parts::any(rows.rows.as_ref(), &rows.agent) != Ok(false)
     }
 
     /// Returns the error of the response.

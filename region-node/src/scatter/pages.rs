@@ -372,6 +372,7 @@ impl Pages {
             digest: replies::digest_of(&called.agent, &calls.method, digest),
             chain: Vec::new(),
             reentries: Vec::new(),
+            attempt: None,
             send: calls.send.clone(),
             max_staleness: None,
             origin: calls.origin.clone(),

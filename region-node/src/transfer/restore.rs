@@ -18,7 +18,7 @@ use afdg_region_machine::{
     table::{
         backup_row::{
             BackupRow, has_parent, has_passed_deadline, is_of_compaction, is_of_expiry_or_limit,
-            is_of_workflow, is_overlapping,
+            is_of_transaction, is_of_workflow, is_overlapping,
         },
         ownership,
         restore::{self, Gap},
@@ -157,6 +157,14 @@ fn check_row(
     {
         let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));
+    }
+    if !routes.has(Feature::Transactions) && is_of_transaction(&decoded) {
+        let text = "a backup with transactions needs a newer format version; run 'afdg cluster upgrade'";
+        return Err(GridError::new(Reason::NotReady, text));
+    }
+    if let BackupRow::Part { agent, part, .. } = &decoded {
+        afdg_region_leader::StoredPart::new(agent.clone(), part.clone())
+            .map_err(|error| GridError::malformed("rows", error))?;
     }
     if !routes.has(Feature::Expiry) && is_of_expiry_or_limit(&row.key, &row.value) {
         let text = "a backup with named limits or expiring agents needs a newer format version; run 'afdg cluster upgrade'";

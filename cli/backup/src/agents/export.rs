@@ -31,7 +31,7 @@ pub enum Selection {
 pub struct Exported {
     /// Agents with entities or schedules. Others are left out.
     pub agents: u64,
-    /// Unfinished turns and sends of the selected agents. They are not exported.
+    /// Unfinished turns, sends and parts of transactions of the selected agents. They are not exported.
     pub messages_omitted: u64,
     /// The regions that may have selected agents, and that the snapshot or the backup lacks.
     pub missing_regions: Vec<u64>,
@@ -172,7 +172,12 @@ impl<'a> LineWriter<'a> {
             BackupRow::RecordedTurn { .. } | BackupRow::Inbox { .. } | BackupRow::Outbox { .. } => {
                 self.exported.messages_omitted += 1
             }
+            // Its transaction may be committed, and then the exports of other agents have its effects.
+            BackupRow::Part { part, .. } => {
+                self.exported.messages_omitted += u64::from(part.effects.is_some())
+            }
             BackupRow::Counter { .. }
+            | BackupRow::Decision { .. }
             | BackupRow::DeadLetter { .. }
             | BackupRow::Reply { .. }
             | BackupRow::Step { .. }

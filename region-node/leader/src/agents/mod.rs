@@ -11,6 +11,7 @@
 //! time. They make no calls, so they are not recorded, and they need no permit, because the outer turn has one. When the
 //! outer turn ends, unfinished inner messages move to the front of the agent's queue.
 
+mod held;
 mod paused;
 mod queue;
 mod stuck;
@@ -18,7 +19,7 @@ mod turn;
 mod view;
 
 pub(crate) use stuck::StuckTurn;
-pub(crate) use turn::RunningTurn;
+pub(crate) use turn::{Membership, RunningTurn};
 pub(crate) use view::AgentView;
 
 use crate::{
@@ -39,6 +40,7 @@ use queue::Queue;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
+    time::Duration,
 };
 
 /// The name of [`Agent::uncommitted`], for errors.
@@ -67,6 +69,8 @@ struct Agent {
     /// The agent's next turn waits for a permit of its type.
     waits_for_permit: bool,
     running: Option<RunningTurn>,
+    /// The attempt whose calls are the only messages that get turns.
+    holder: Option<MessageId>,
     /// While a turn is stuck, the agent has no other turns.
     stuck: Option<Box<StuckTurn>>,
     /// Messages that enter while a turn waits. Exists only while a turn runs.
@@ -96,8 +100,9 @@ struct Inner {
 /// Whether an agent can start its next turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    Ready,
-    /// A turn runs, or no message waits.
+    /// The message at this position of the queue is next.
+    Ready(usize),
+    /// A turn runs, or no message may have one.
     Busy,
     Stuck,
 }
@@ -116,6 +121,7 @@ impl Agent {
     fn is_unused(&self) -> bool {
         self.queue.is_empty()
             && self.running.is_none()
+            && self.holder.is_none()
             && self.stuck.is_none()
             && self.blocked.is_empty()
             && self.paused.is_empty()
@@ -271,10 +277,12 @@ impl Agents {
 
     // --- turns ---
 
-    pub fn readiness(&self, agent: &AgentRef) -> Readiness {
+    pub fn readiness(&self, agent: &AgentRef, now: Duration) -> Readiness {
         match self.agents.get(agent) {
             Some(agent) if agent.stuck.is_some() => Readiness::Stuck,
-            Some(agent) if agent.running.is_none() && !agent.queue.is_empty() => Readiness::Ready,
+            Some(agent) if agent.running.is_none() => {
+                agent.queue.next(agent.holder, now).map_or(Readiness::Busy, Readiness::Ready)
+            }
             _ => Readiness::Busy,
         }
     }
@@ -291,9 +299,9 @@ impl Agents {
         agent.is_some_and(|agent| std::mem::replace(&mut agent.waits_for_permit, waits))
     }
 
-    /// Removes the agent's next message from its queue.
-    pub fn take_next(&mut self, agent: &AgentRef) -> Option<Message> {
-        self.agents.get_mut(agent)?.queue.pop_front()
+    /// Removes the message that [`Readiness::Ready`] names.
+    pub fn take_next(&mut self, agent: &AgentRef, position: usize) -> Option<Message> {
+        self.agents.get_mut(agent)?.queue.remove(position)
     }
 
     pub fn overlay(&self, agent: &AgentRef) -> Overlay {

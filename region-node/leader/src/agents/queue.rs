@@ -2,12 +2,14 @@
 
 use crate::message::Message;
 use afdg_types::{AgentRef, MessageId};
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     messages: VecDeque<Message>,
     bytes: usize,
+    /// Number of messages that belong to transactions.
+    in_transactions: usize,
 }
 
 impl Queue {
@@ -28,8 +30,34 @@ impl Queue {
         self.messages.iter()
     }
 
-    pub fn push_back(&mut self, message: Message) {
+    pub fn has_transactions(&self) -> bool {
+        self.in_transactions > 0
+    }
+
+    /// Returns the position of the message that gets the next turn. `holder` is the attempt that holds the agent.
+    pub fn next(&self, holder: Option<MessageId>, now: Duration) -> Option<usize> {
+        if !self.has_transactions() {
+            return (holder.is_none() && !self.is_empty()).then_some(0);
+        }
+        if holder.is_some() {
+            return self.iter().position(|message| message.attempt().map(|attempt| attempt.id) == holder);
+        }
+        // During the backoff of a root, agents may call, because its transaction may wait for them. Sends keep their order.
+        let mut is_behind_backoff = false;
+        self.iter().position(|message| {
+            let is_backing_off = message.retries().is_some_and(|retries| retries.not_before > now);
+            is_behind_backoff |= is_backing_off;
+            !is_behind_backoff || !is_backing_off && message.send.is_none() && !message.chain.is_empty()
+        })
+    }
+
+    fn count(&mut self, message: &Message) {
         self.bytes += message.bytes();
+        self.in_transactions += usize::from(message.transaction.is_some());
+    }
+
+    pub fn push_back(&mut self, message: Message) {
+        self.count(&message);
         // Most agents have only one message, and the default would be room for four.
         if self.messages.capacity() == 0 {
             self.messages.reserve_exact(1);
@@ -38,7 +66,7 @@ impl Queue {
     }
 
     pub fn push_front(&mut self, message: Message) {
-        self.bytes += message.bytes();
+        self.count(&message);
         self.messages.push_front(message);
     }
 
@@ -52,9 +80,10 @@ impl Queue {
         self.remove(self.messages.iter().position(is_it)?)
     }
 
-    fn remove(&mut self, index: usize) -> Option<Message> {
+    pub fn remove(&mut self, index: usize) -> Option<Message> {
         let message = self.messages.remove(index)?;
         self.bytes -= message.bytes();
+        self.in_transactions -= usize::from(message.transaction.is_some());
         Some(message)
     }
 

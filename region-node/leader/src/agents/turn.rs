@@ -9,8 +9,12 @@ use afdg_region_machine::{
     op::RecordTurn,
     table::{inbox::PastRun, recorded_turns::RecordedTurn, replies::TurnReply},
 };
-use afdg_types::{AgentRef, MessageId, timeline::Timeline};
-use std::{collections::BTreeMap, time::Duration};
+use afdg_types::{
+    AgentRef, MessageId,
+    timeline::Timeline,
+    transactions::{Attempt, ListedPart},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 #[derive(Debug)]
 pub(crate) struct RunningTurn {
@@ -36,9 +40,34 @@ pub(crate) struct RunningTurn {
     pub calls: BTreeMap<u32, WaitingCall>,
     /// The events of all turns of the message. Set when the turn has ended, unless there is nothing to tell.
     pub timeline: Option<Box<Timeline>>,
+    /// Present for a call in a transaction, and for a root from its first call on.
+    pub transaction: Option<Box<Membership>>,
+}
+
+/// The attempt to which a turn belongs.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    pub attempt: Arc<Attempt>,
+    /// The parts of all that the turn has called. Set when the turn has ended.
+    pub listed: Vec<ListedPart>,
+}
+
+impl Membership {
+    pub fn new(attempt: Arc<Attempt>) -> Self {
+        Self { attempt, listed: Vec::new() }
+    }
 }
 
 impl RunningTurn {
+    pub fn attempt(&self) -> Option<&Arc<Attempt>> {
+        self.transaction.as_ref().map(|membership| &membership.attempt)
+    }
+
+    /// See [`Membership::listed`].
+    pub fn listed(&self) -> &[ListedPart] {
+        self.transaction.as_ref().map_or(&[], |membership| &membership.listed)
+    }
+
     /// Returns `true` if the turn waits for one of these calls.
     pub fn waits_for_any(&self, ids: &[MessageId]) -> bool {
         self.calls.values().any(|call| ids.contains(&call.id))

@@ -31,6 +31,11 @@ impl<'a> AgentView<'a> {
         self.0.stuck.is_some()
     }
 
+    /// Returns `true` if a message in the queue belongs to a transaction.
+    pub fn has_transactions(self) -> bool {
+        self.0.queue.has_transactions()
+    }
+
     /// Returns the number of messages that have no turn yet.
     pub fn waiting(self) -> usize {
         self.0.waiting().count()

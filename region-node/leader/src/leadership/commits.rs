@@ -5,7 +5,7 @@ use crate::{
     agents::RunningTurn,
     callers::Acceptance,
     effect::{Effect, ReadRows},
-    entries::{CommittedTurn, Then},
+    entries::{CommittedEffects, CommittedTurn, Then},
     history::Handled,
     inbox::records::sends_records,
     message::Message,
@@ -15,8 +15,8 @@ use crate::{
 };
 use afdg_region_machine::{
     Op, OpOutcome,
-    op::{CollectGarbage, CommitTurn, FailAttempt, Next, Placed},
-    table::{inbox::AcceptedSend, replies::TurnReply, schedules::Schedule},
+    op::{CollectGarbage, CommitTurn, FailAttempt, Next, Placed, Publication, ScheduleChange},
+    table::{inbox::AcceptedSend, outbox::OutgoingSend, replies::TurnReply, schedules::Schedule},
 };
 use afdg_types::{
     AgentRef, GridError, Reason,
@@ -25,7 +25,7 @@ use afdg_types::{
 use bytes::Bytes;
 
 /// The state of a message once its turn is committed.
-enum AfterTurn {
+pub(super) enum AfterTurn {
     Ended(TurnReply),
     /// The message waits in the inbox as this send.
     Suspended(Box<AcceptedSend>),
@@ -44,7 +44,7 @@ impl<R> Leadership<R> {
         self.entries.push_after(record, Op::CommitTurn(commit), then);
     }
 
-    /// Counts a turn's events towards their partitions, and returns what the follow-up of its operation needs.
+    /// Returns what the follow-up of a turn's operation needs.
     pub(super) fn expect_commit(
         &mut self,
         commit: &CommitTurn,
@@ -52,18 +52,34 @@ impl<R> Leadership<R> {
         number: TurnNumber,
         handled: Handled,
     ) -> CommittedTurn {
+        let effects = self.expect_effects(
+            &commit.agent,
+            number,
+            &commit.sends,
+            &commit.schedules,
+            &commit.publications,
+        );
+        CommittedTurn { effects, handled, bytes: message.bytes(), ended: self.now.elapsed() }
+    }
+
+    /// Counts a turn's events towards their partitions, and returns what has to follow the commit of its effects.
+    pub(super) fn expect_effects(
+        &mut self,
+        agent: &AgentRef,
+        number: TurnNumber,
+        sends: &[OutgoingSend],
+        schedules: &[ScheduleChange],
+        publications: &[Publication],
+    ) -> CommittedEffects {
         // A batch counts when it is applied, because it may be refused then.
-        for publication in commit.publications.iter().filter(|one| one.is_event()) {
+        for publication in publications.iter().filter(|one| one.is_event()) {
             self.partitions.add_bytes(publication.partition, publication.bytes());
         }
-        CommittedTurn {
-            agent: commit.agent.clone(),
-            handled,
+        CommittedEffects {
+            agent: agent.clone(),
             number,
-            sends: commit.sends.iter().map(|send| (send.to.clone(), send.request.len())).collect(),
-            schedules: commit.schedules.iter().map(name_and_state).collect(),
-            bytes: message.bytes(),
-            ended: self.now.elapsed(),
+            sends: sends.iter().map(|send| (send.to.clone(), send.request.len())).collect(),
+            schedules: schedules.iter().map(name_and_state).collect(),
         }
     }
 
@@ -153,6 +169,18 @@ impl<R> Leadership<R> {
             }
             (Then::TurnSuspended(turn), OpOutcome::Suspended { first_send, send }) => {
                 self.turn_committed(turn, first_send, AfterTurn::Suspended(send));
+            }
+            (Then::PartStored { agent, id, bytes, answer }, OpOutcome::Recorded) => {
+                self.answer_part(&agent, id, bytes, &answer);
+            }
+            (
+                Then::TransactionCommitted(committed),
+                OpOutcome::TransactionCommitted { first_send, first_sends },
+            ) => {
+                self.transaction_committed(*committed, first_send, first_sends);
+            }
+            (Then::Resolved(resolution), OpOutcome::Resolved { first_sends }) => {
+                self.parts_resolved(resolution, first_sends);
             }
             (Then::BatchAppended(turn), OpOutcome::Appended(appended)) => {
                 if appended.first_offset.is_some() {
@@ -260,22 +288,28 @@ impl<R> Leadership<R> {
     }
 
     /// `first_send` is the number of the turn's first send, if it has any.
-    fn turn_committed(&mut self, turn: CommittedTurn, first_send: Option<u64>, after: AfterTurn) {
-        let CommittedTurn { agent, handled, number, sends, schedules, bytes, ended } = turn;
+    pub(super) fn turn_committed(&mut self, turn: CommittedTurn, first_send: Option<u64>, after: AfterTurn) {
+        let CommittedTurn { effects, handled, bytes, ended } = turn;
+        let agent = &effects.agent;
         let (agent_type, message_id) = (agent.agent_type(), handled.id);
         self.load.record_wait(agent_type, Hop::Commit, self.now.elapsed().saturating_sub(ended));
-        self.leave_inbox(&agent, &handled, bytes);
+        self.leave_inbox(agent, &handled, bytes);
         match after {
             AfterTurn::Suspended(send) => {
-                self.history.add_turn(&agent, handled, &TurnReply::Response(Bytes::new()), self.now);
-                self.enter_inbox(&agent, &send);
+                self.history.add_turn(agent, handled, &TurnReply::Response(Bytes::new()), self.now);
+                self.enter_inbox(agent, &send);
             }
             AfterTurn::Ended(reply) => {
-                self.history.add_turn(&agent, handled, &reply, self.now);
+                self.history.add_turn(agent, handled, &reply, self.now);
                 self.answer(message_id, &reply.into_result());
             }
         }
         self.load.remove(agent_type, bytes);
+        self.effects_committed(effects, first_send);
+    }
+
+    pub(super) fn effects_committed(&mut self, effects: CommittedEffects, first_send: Option<u64>) {
+        let CommittedEffects { agent, number, sends, schedules } = effects;
         if let Some(outer) = self.agents.committed(&agent, number) {
             self.effects.push(Effect::InnerTurnsCommitted { outer, number });
         }

@@ -3,12 +3,17 @@
 use super::{Leadership, output::Output, topics::deletes_records};
 use crate::{
     agents::RunningTurn,
+    entries::schedule_bytes,
     input::{CallSummary, TurnEnd},
     message::Message,
+    transactions::Hold,
 };
 use afdg_agent::host::{Suspension, TurnSchedule};
 use afdg_region_machine::{op::ScheduleChange, table::replies::TurnReply};
-use afdg_types::{AgentRef, CHANGED_OTHERS, GridError, MessageKind, Reason, limits};
+use afdg_types::{
+    AgentRef, CHANGED_OTHERS, GridError, MessageKind, Origin, Reason, TraceContext, limits,
+    transactions::check_size,
+};
 
 /// Maximum size of a turn's effects, whatever its host allows. An entry with them must fit into a frame.
 const EFFECT_BYTES_MAX: usize = limits::TURN_EFFECT_BYTES_MAX + limits::MESSAGE_BYTES_MAX;
@@ -38,6 +43,27 @@ pub(super) struct Changes {
     pub schedules: Vec<ScheduleChange>,
     /// The turn deletes its agent, which also ends the agent's timers and suspended messages.
     pub is_deletion: bool,
+}
+
+impl Changes {
+    pub fn has_effects(&self) -> bool {
+        self.is_deletion || self.effect_bytes() > 0
+    }
+
+    /// Returns the size of everything but the reply.
+    pub fn effect_bytes(&self) -> usize {
+        self.output.bytes() - self.output.reply.bytes()
+            + self.schedules.iter().map(schedule_bytes).sum::<usize>()
+    }
+
+    /// Returns the origin of the messages that follow from the turn, whose span is `trace`.
+    pub fn origin(&self, turn: &RunningTurn, trace: Option<TraceContext>) -> Origin {
+        let Output { sends, postponed, .. } = &self.output;
+        match sends.is_empty() && postponed.is_empty() && self.schedules.is_empty() {
+            true => Origin::EMPTY,
+            false => turn.message.origin.with_trace(trace),
+        }
+    }
 }
 
 impl<R> Leadership<R> {
@@ -74,18 +100,36 @@ impl<R> Leadership<R> {
         // An import keeps the agent's timers, because exports don't contain them.
         let is_deletion =
             schedules.contains(&TurnSchedule::CancelAll) && turn.message.kind != MessageKind::Import;
+        let hold = turn.message.attempt().and_then(|_| self.transactions.holds.get(agent));
         let checked = match output.bytes() <= EFFECT_BYTES_MAX {
-            true => self.schedules.check(agent, schedules, turn.now_ms),
+            true => self.schedules.check(
+                agent,
+                hold.into_iter().flat_map(Hold::schedule_changes),
+                schedules,
+                turn.now_ms,
+            ),
             false => Err(format!("the turn's effects are too large; at most {EFFECT_BYTES_MAX} bytes fit")),
         };
-        match checked {
-            Ok(schedules) => Changes { output, schedules, is_deletion },
+        let checked = checked.map(|schedules| Changes { output, schedules, is_deletion });
+        match checked.and_then(|changes| check_transaction(turn, hold, changes)) {
+            Ok(changes) => changes,
             Err(text) => {
                 let output = Output::failed(GridError::new(Reason::TurnTooLarge, text));
                 Changes { output, schedules: Vec::new(), is_deletion: false }
             }
         }
     }
+}
+
+/// Checks the size of what a turn in a transaction has done with its calls, and of its agent's parts.
+fn check_transaction(turn: &RunningTurn, hold: Option<&Hold>, changes: Changes) -> Result<Changes, String> {
+    if turn.transaction.is_some() {
+        let (called, held) =
+            (turn.listed().iter().map(|part| part.bytes).sum::<usize>(), hold.map_or(0, Hold::bytes));
+        check_size(turn.listed().len(), changes.effect_bytes() + called.max(held))
+            .map_err(|error| error.message)?;
+    }
+    Ok(changes)
 }
 
 fn decide_by_reply(

@@ -46,6 +46,8 @@ impl<R> Leadership<R> {
         self.load.add(agent_type, arrival.request.len());
         match self.admission.is_read(&arrival) {
             true => self.reads.push(Read::Call(arrival)),
+            // No reply to such a call is ever recorded.
+            false if arrival.attempt.is_some() => self.admit(arrival, kind, None, true),
             false => self.look_up(arrival, kind),
         }
     }
@@ -122,6 +124,7 @@ impl<R> Leadership<R> {
     fn admit_new(&mut self, arrival: Box<Arrival<R>>, kind: MessageKind, is_previous_known: bool) -> bool {
         let checked = self.admission.check_new(self.now, &arrival, is_previous_known);
         let checked = checked.and_then(|()| self.check_share_of_queues(&arrival, kind));
+        let checked = checked.and_then(|()| self.check_joining(&arrival, kind));
         let admitted = match checked.and_then(|()| self.check_append(&arrival)) {
             Err(error) => Err((arrival, error)),
             Ok(()) if kind == MessageKind::Complete => return self.complete_promise(arrival),
@@ -188,7 +191,9 @@ impl<R> Leadership<R> {
             return Ok(());
         }
         self.enqueue(&agent, message);
-        if !arrival.chain.is_empty() {
+        if arrival.attempt.is_some() {
+            self.settle_conflicts(&agent);
+        } else if !arrival.chain.is_empty() {
             self.search_cycle_with(&agent, &arrival.chain);
         }
         Ok(())

@@ -19,6 +19,7 @@
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
 //! | `waits` | turns that wait for calls: re-entrant messages, deadlocks, cancelled calls |
+//! | `transactions` | turns whose effects are postponed, and committed together |
 //! | `finished` | the stored timelines of workflows that have ended |
 //! | `expiry` | agents without changes are marked and deleted |
 //! | `requests` | read-only calls, attached callers, housekeeping |
@@ -47,6 +48,7 @@ mod stuck;
 mod subscriptions;
 mod timelines;
 mod topics;
+mod transactions;
 mod turns;
 mod validate;
 mod views;
@@ -56,6 +58,7 @@ mod wakes;
 pub use requests::turn_of_read;
 pub(crate) use subscriptions::Part;
 pub use subscriptions::subscribed_type;
+pub(crate) use transactions::{CommittedPart, CommittedTransaction, Resolution};
 pub use views::{
     ActiveTurn, Activity, AgentState, BlockedAgent, LiveMessage, LiveMessages, LiveState, Measures,
     MessageView, Wanted,
@@ -86,9 +89,11 @@ use crate::{
     reads::{Read, Reads},
     schedules::Schedules,
     suspensions::Suspensions,
+    transactions::{StoredPart, Transactions},
 };
 use afdg_region_machine::table::{
-    outbox::StoredSend, partitions::Head, recorded_turns::RecordedTurn, restore::Gap, schedules::Progress,
+    decisions::Decision, outbox::StoredSend, partitions::Head, recorded_turns::RecordedTurn, restore::Gap,
+    schedules::Progress,
 };
 use afdg_types::{
     AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, steps::COMPLETE_METHOD,
@@ -116,6 +121,7 @@ pub struct Leadership<R> {
     outbox: Outbox,
     schedules: Schedules,
     suspensions: Suspensions,
+    transactions: Transactions<R>,
     holdings: Holdings,
     promise_checks: PromiseChecks<R>,
     partitions: Partitions,
@@ -152,6 +158,10 @@ pub struct Start {
 pub struct Backlog {
     /// Turns that may have called other agents.
     pub recorded_turns: Vec<(AgentRef, RecordedTurn)>,
+    /// The parts of transactions, in the order of each agent's turns.
+    pub parts: Vec<StoredPart>,
+    /// The committed transactions whose participants may not know that, with their roots.
+    pub decisions: Vec<(AgentRef, Decision)>,
     pub inbox: Vec<UnfinishedSend>,
     pub outbox: Vec<StoredSend>,
     pub schedules: Vec<(AgentRef, String, Progress)>,
@@ -188,6 +198,7 @@ impl<R> Leadership<R> {
             outbox: Outbox::new(),
             schedules: Schedules::default(),
             suspensions: Suspensions::new(),
+            transactions: Transactions::new(),
             holdings: Holdings::default(),
             promise_checks: PromiseChecks::new(),
             partitions: Partitions::new(&backlog),
@@ -209,6 +220,7 @@ impl<R> Leadership<R> {
         for (agent, name, progress) in backlog.schedules {
             this.schedules.update(&agent, &name.into(), Some(progress));
         }
+        this.take_over_transactions(backlog.parts, backlog.decisions);
         this.take_over_inbox(backlog.recorded_turns, backlog.inbox);
         for StoredSend { sender, to, number, bytes } in backlog.outbox {
             this.outbox.add(LaneKey { sender, receiver: to }, number, bytes);
@@ -234,9 +246,15 @@ impl<R> Leadership<R> {
             Input::Offer { ticket, offer } => self.records_offered(ticket, offer),
             Input::TurnEnded { agent, turn, end } => self.turn_ended(&agent, turn, end),
             Input::TurnWantsRecord { agent, turn } => self.record_turn(&agent, turn),
+            Input::TurnWantsAttempt { agent, turn } => self.begin_attempt(&agent, turn),
+            Input::VerdictLearned { agent, attempt, verdict } => {
+                self.verdict_learned(&agent, attempt, verdict)
+            }
+            Input::Resolved { agent, attempt } => self.participant_resolved(&agent, attempt),
             Input::TurnWantsStep { turn, op, suspends } => self.record_step(turn, op, suspends),
             Input::PromiseChecked { completion, result } => self.promise_checked(completion, result),
             Input::CallStarted { agent, turn, ordinal, call } => {
+                self.note_called(&agent, turn, &call.callee);
                 self.agents.start_call(&agent, turn, ordinal, call);
                 self.start_inner(&agent);
             }
@@ -268,6 +286,7 @@ impl<R> Leadership<R> {
         self.load.adjust_pace(now);
         self.entries.adjust_window(now);
         self.accept_overdue();
+        self.fire_transaction_timers();
         self.take_due();
         self.serve_offers();
         std::mem::swap(&mut self.effects, effects);
@@ -292,7 +311,8 @@ impl<R> Leadership<R> {
         let due_ms = [inbox_ms, self.outbox.next_due_ms(), self.schedules.next_due_ms()];
         let due_ms = due_ms.into_iter().flatten().min();
         let wall = due_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now.wall_ms())));
-        let monotonic = deferred.into_iter().chain(self.offers.next_check());
+        let monotonic =
+            deferred.into_iter().chain(self.offers.next_check()).chain(self.transactions.timers.next());
         monotonic.map(|until| until.saturating_sub(now.elapsed())).chain(wall).min()
     }
 
@@ -320,7 +340,12 @@ impl<R> Leadership<R> {
             Read::Call(call) => call.caller.reply_to,
             Read::Attach(attach) => attach.caller.reply_to,
         });
-        effects.extend(lookups.chain(reads).map(|to| refuse(to, not_leader())));
+        effects.extend(
+            lookups
+                .chain(reads)
+                .chain(self.transactions.replies.take_all())
+                .map(|to| refuse(to, not_leader())),
+        );
     }
 
     pub fn history(&self) -> &History {

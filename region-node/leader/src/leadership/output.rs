@@ -4,7 +4,7 @@ use crate::input::RunFailure;
 use afdg_agent::host::{RowWrite, Suspension, TurnFailure, TurnOutput, TurnRecord, TurnSchedule, TurnSend};
 use afdg_region_machine::{
     op::{Publication, RowChange},
-    table::{outbox::OutgoingSend, replies::TurnReply},
+    table::{outbox::OutgoingSend, parts::PostponedRecord, replies::TurnReply},
 };
 use afdg_types::{GridError, MessageId, Reason};
 
@@ -17,6 +17,8 @@ pub(super) struct Output {
     /// The handler's records, until they have become publications or sends.
     pub records: Vec<TurnRecord>,
     pub publications: Vec<Publication>,
+    /// The records of a call in a transaction, which become neither before it is committed.
+    pub postponed: Vec<PostponedRecord>,
     pub suspension: Option<Box<Suspension>>,
 }
 
@@ -32,6 +34,7 @@ impl Output {
                     schedules,
                     records,
                     publications: Vec::new(),
+                    postponed: Vec::new(),
                     suspension,
                 });
             }
@@ -49,6 +52,7 @@ impl Output {
             schedules: Vec::new(),
             records: Vec::new(),
             publications: Vec::new(),
+            postponed: Vec::new(),
             suspension: None,
         }
     }
@@ -71,7 +75,9 @@ impl Output {
         let schedules = self.schedules.iter().map(TurnSchedule::bytes);
         let journal = self.suspension.as_ref().map(|suspension| suspension.journal.len());
         let publications = self.publications.iter().map(Publication::bytes);
-        rows.chain(sends).chain(schedules).chain(publications).chain(journal).sum::<usize>()
+        let postponed =
+            self.postponed.iter().map(|record| size_of::<PostponedRecord>() + record.content.bytes());
+        rows.chain(sends).chain(schedules).chain(publications).chain(postponed).chain(journal).sum::<usize>()
             + self.reply.bytes()
     }
 }

@@ -19,7 +19,7 @@ impl<R> Leadership<R> {
         });
         let suspending = self.entries.follow_ups().filter_map(|then| {
             let Then::TurnSuspended(turn) = then else { return None };
-            Some((turn.agent.clone(), turn.handled.id, self.suspensions.version(turn.handled.id)?))
+            Some((turn.effects.agent.clone(), turn.handled.id, self.suspensions.version(turn.handled.id)?))
         });
         running.chain(suspending).collect()
     }

@@ -84,6 +84,10 @@ impl<R> Leadership<R> {
             let error = GridError::new(Reason::DeadlineExceeded, text);
             return self.refuse(call, error);
         }
+        if self.transactions.holds.may_lag(&agent) && !planted(Bug::ReadIgnoresParts) {
+            afdg_types::sometimes!("transaction: a read waits for it");
+            return self.look_up(call, MessageKind::Handler);
+        }
         let held = self.holdings.add(&call.origin, bytes);
         // A stream may follow the output of a running turn, and such turns can have all permits. Extensions bound its runs.
         let is_watching = split_cursor(&call.request).is_some();
@@ -232,6 +236,7 @@ impl<R> Leadership<R> {
         self.admission.set_retained_ms(retained_ms);
         self.callers.remove_expired(self.now.elapsed());
         self.history.adjust_share();
+        self.forget_decisions();
         // Until the cluster's time is known, this node's clock can be wrong by any amount.
         let retained_ms = retained_ms.unwrap_or(0);
         let (cluster, is_disk_full) = (self.admission.cluster(), self.admission.disk_full().is_some());

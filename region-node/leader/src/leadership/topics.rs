@@ -16,10 +16,10 @@ use afdg_records::{BatchBuilder, Record};
 use afdg_region_machine::{
     Op,
     op::{CompactRecords, Content, Event, KeyedEvent, Publication, RemoveChosenTombstones},
-    table::{partitions::Rollover, replies::TurnReply},
+    table::{outbox::OutgoingSend, partitions::Rollover, parts::PostponedRecord, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, Feature, GridError, MessageKind, Reason, Slot,
+    AgentRef, Feature, GridError, MessageId, MessageKind, Reason, Slot,
     definitions::check_definitions_version,
     segments::DELETE_RECORDS_METHOD,
     topic_options::check_options_version,
@@ -95,20 +95,62 @@ impl<R> Leadership<R> {
             let (topic, ordinal) = (cluster.topics.get(&record.topic)?, record.ordinal);
             let event = AnyEvent::new(record, turn.now_ms, cluster.format_version)?;
             let partition = event.partition(agent, topic)?;
-            if !self.admission.serves(partition.slot) || self.partitions.has_sent(agent, partition) {
-                output.sends.push(to_send(&event.to_record(agent), partition, ordinal)?);
-                continue;
-            }
+            let is_direct = self.may_publish(agent, partition);
             // A handler that has had effects before has to finish.
-            if !turn.is_recorded && turn.message.suspended.is_none() {
+            if is_direct && !turn.is_recorded && turn.message.suspended.is_none() {
                 let named = |error: GridError| {
                     GridError::new(error.reason, format!("can't publish to '{}': {error}", topic.name))
                 };
                 self.partitions.check_room(partition, topic.limits).map_err(named)?;
             }
-            output.publications.push(place(partition, Some(topic), event.into_content()));
+            if turn.message.attempt().is_some() {
+                let message_id = MessageId::of_send(turn.message.parent(), ordinal);
+                output.postponed.push(PostponedRecord {
+                    message_id,
+                    partition,
+                    content: event.into_content(),
+                });
+            } else if is_direct {
+                output.publications.push(place(partition, Some(topic), event.into_content()));
+            } else {
+                output.sends.push(to_send(&event.to_record(agent), partition, ordinal)?);
+            }
         }
         Ok(output)
+    }
+
+    /// Returns `false` if the agent's records for the partition have to travel as sends.
+    fn may_publish(&self, agent: &AgentRef, partition: PartitionId) -> bool {
+        self.admission.serves(partition.slot) && !self.partitions.has_sent(agent, partition)
+    }
+
+    /// Turns the records of a committed part into publications, or adds them to `sends`. A topic's size no longer matters.
+    pub(super) fn place_postponed(
+        &self,
+        agent: &AgentRef,
+        records: Vec<PostponedRecord>,
+        sends: &mut Vec<OutgoingSend>,
+    ) -> Vec<Publication> {
+        let mut publications = Vec::new();
+        for PostponedRecord { message_id, partition, content } in records {
+            let topic = self.admission.cluster().topics.with_id(partition.topic);
+            if topic.as_ref().is_err_and(|error| error.reason == Reason::UnknownTopic) {
+                continue;
+            }
+            if self.may_publish(agent, partition) {
+                publications.push(Publication {
+                    partition,
+                    rollover: self.rollover(partition, topic.ok()),
+                    content,
+                });
+            } else if let Some(Ok(send)) =
+                content.to_record(agent).map(|record| to_send(&record, partition, 0))
+            {
+                let TurnSend { agent: to, method, request, .. } = send;
+                sends.push(OutgoingSend { to, message_id, method, request, sent_ms: 0, due_ms: 0 });
+            }
+        }
+        publications
     }
 
     fn rollover(&self, partition: PartitionId, topic: Option<&Topic>) -> Rollover {

@@ -9,11 +9,11 @@ use super::{
     releases::lacks_code,
 };
 use crate::{
-    agents::{Ended, Readiness, RunningTurn},
+    agents::{Ended, Membership, Readiness, RunningTurn},
     callers::Acceptance,
     effect::{Effect, ReadRows, Role, StartTurn},
     entries::Then,
-    input::{RunFailure, TurnEnd},
+    input::{CallSummary, RunFailure, TurnEnd, TurnNotes},
     lane::LaneKey,
     load::PermitWaiter,
     message::{Message, SendState},
@@ -49,6 +49,33 @@ pub(super) struct Run {
     pub past_calls: CallsMade,
 }
 
+/// The decision about an ended turn, and what is needed to carry it out.
+pub(super) struct Concluded {
+    pub decision: Decision,
+    /// See [`Leadership::copies_for_waiters`].
+    pub copies: Vec<KeepResult>,
+    pub trace: Option<TraceContext>,
+    pub calls: Option<Box<CallSummary>>,
+    pub notes: Option<Box<TurnNotes>>,
+}
+
+/// The messages of an agent that a turn makes obsolete.
+pub(super) struct Obsolete {
+    pub agent: AgentRef,
+    /// The turn's own message, unless that has ended.
+    pub by: Option<MessageId>,
+    /// The names of the cancelled schedules.
+    pub schedules: Vec<String>,
+    pub is_deletion: bool,
+}
+
+impl Obsolete {
+    pub fn after(agent: &AgentRef, by: MessageId, changes: &Changes) -> Self {
+        let (schedules, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
+        Self { agent: agent.clone(), by: Some(by), schedules, is_deletion }
+    }
+}
+
 impl<R> Leadership<R> {
     // --- start ---
 
@@ -56,15 +83,15 @@ impl<R> Leadership<R> {
     pub(super) fn start_next(&mut self, agent: &AgentRef) {
         self.release_if_resumed(agent);
         loop {
-            match self.agents.readiness(agent) {
-                Readiness::Ready => {}
+            let position = match self.agents.readiness(agent, self.now.elapsed()) {
+                Readiness::Ready(position) => position,
                 Readiness::Busy => return self.agents.remove_if_unused(agent),
                 Readiness::Stuck => return self.clear_queue_of_stuck(agent),
-            }
+            };
             if !self.take_permit_or_wait(agent) {
                 return;
             }
-            let Some(message) = self.agents.take_next(agent) else { return };
+            let Some(message) = self.agents.take_next(agent, position) else { return };
             let bytes = message.bytes();
             let Some(message) = self.agents.hold_if_blocked(agent, message) else {
                 self.load.remove(agent.agent_type(), bytes);
@@ -86,7 +113,10 @@ impl<R> Leadership<R> {
             if message.deadline.is_none_or(|deadline| deadline > self.now.elapsed()) {
                 return self.start_message(agent, message);
             }
-            let text = "the deadline passed while the message waited for its turn";
+            let text = match message.retries() {
+                Some(retries) => format!("the deadline passed; {}", retries.explain()),
+                None => "the deadline passed while the message waited for its turn".to_owned(),
+            };
             self.reject(agent, &message, GridError::new(Reason::DeadlineExceeded, text));
         }
     }
@@ -196,7 +226,13 @@ impl<R> Leadership<R> {
             bounds: bounds_of(&limits),
             version,
         };
+        let attempt = message.attempt().cloned();
+        let overlay = match &attempt {
+            Some(attempt) => self.join_attempt(agent, attempt),
+            None => self.agents.overlay(agent),
+        };
         self.effects.push(Effect::StartTurn(Box::new(StartTurn {
+            attempt: attempt.clone(),
             number,
             turn,
             role,
@@ -211,7 +247,7 @@ impl<R> Leadership<R> {
             lacks_version,
             program: Arc::clone(self.admission.program()),
             age_from_ms: self.gap.skip(message.calls_since_ms(now_ms)),
-            overlay: self.agents.overlay(agent),
+            overlay,
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers,
         })));
@@ -225,9 +261,10 @@ impl<R> Leadership<R> {
             is_recorded: role == Role::Recorded,
             lacks_version,
             has_chosen_version,
-            is_reentrant: !is_inner && self.admission.program().is_reentrant(agent_type),
+            is_reentrant: !is_inner && attempt.is_none() && self.admission.program().is_reentrant(agent_type),
             calls: BTreeMap::new(),
             timeline: None,
+            transaction: attempt.map(|attempt| Box::new(Membership::new(attempt))),
         };
         match is_inner {
             true => self.agents.start_inner(agent, running),
@@ -243,6 +280,7 @@ impl<R> Leadership<R> {
         // A new leader that found only the record would take a send for a call.
         self.accept_now(record.turn.message_id);
         self.entries.push(Op::RecordTurn(record), Then::TurnRecorded { turn: number });
+        self.settle_conflicts(agent);
     }
 
     // --- end ---
@@ -267,7 +305,7 @@ impl<R> Leadership<R> {
             Some(Ended::Outer { turn, inner }) => {
                 self.effects.extend(inner.map(|turn| Effect::AbortTurn { turn }));
                 self.load.return_permit(agent_type);
-                match self.pause_before_retry(&turn, &end) {
+                match turn.transaction.is_none().then(|| self.pause_before_retry(&turn, &end)).flatten() {
                     Some(pause_ms) => {
                         self.load.remove(agent_type, turn.message.bytes());
                         if let Some(sender) = turn.message.sender_to_block() {
@@ -277,6 +315,7 @@ impl<R> Leadership<R> {
                         let bytes = turn.message.bytes();
                         self.note_if_fired(agent, turn.message, bytes);
                     }
+                    None if turn.transaction.is_some() => self.finish_in_transaction(agent, turn, end),
                     None if lacks_code(&end) => self.end_without_code(agent, number, turn, end),
                     None => self.finish(agent, turn, end),
                 }
@@ -311,31 +350,43 @@ impl<R> Leadership<R> {
     }
 
     /// Decides what happens to the message of an ended turn, and carries that out.
-    pub(super) fn finish(&mut self, agent: &AgentRef, mut turn: RunningTurn, mut end: TurnEnd) {
+    pub(super) fn finish(&mut self, agent: &AgentRef, mut turn: RunningTurn, end: TurnEnd) {
+        let concluded = self.conclude(agent, &mut turn, end);
+        self.carry_out(agent, &turn, concluded);
+    }
+
+    /// Decides what happens to the message of an ended turn, and completes its timeline.
+    pub(super) fn conclude(&self, agent: &AgentRef, turn: &mut RunningTurn, mut end: TurnEnd) -> Concluded {
         let (calls, mut notes, trace) = (end.calls.take(), end.notes.take(), end.trace);
-        let (calls, caused) = (calls.as_deref(), self.caused_by(&turn, &end.result));
+        let caused = self.caused_by(turn, &end.result);
         let resets = notes.as_mut().map(|notes| std::mem::take(&mut notes.resets)).unwrap_or_default();
         let copies = self.copies_for_waiters(agent, turn.message.id, resets, &mut end);
-        let decision = self.decide(agent, &turn, end, calls);
-        turn.timeline = self.timeline_after(&turn, notes.as_deref_mut(), caused, &decision);
+        let decision = self.decide(agent, turn, end, calls.as_deref());
+        turn.timeline = self.timeline_after(turn, notes.as_deref_mut(), caused, &decision);
+        Concluded { decision, copies, trace, calls, notes }
+    }
+
+    pub(super) fn carry_out(&mut self, agent: &AgentRef, turn: &RunningTurn, concluded: Concluded) {
+        let Concluded { decision, copies, trace, calls, notes } = concluded;
+        let calls = calls.as_deref();
         match decision {
             Decision::StorageFailed { why } => self.storage_failed(why),
             Decision::Reject(error) => self.reject(agent, &turn.message, error),
-            Decision::Stuck { reason, error } => self.set_stuck(agent, &turn, reason, error, calls),
+            Decision::Stuck { reason, error } => self.set_stuck(agent, turn, reason, error, calls),
             Decision::Retry(failure) => {
                 let is_reported = notes.is_some_and(|notes| notes.is_hopeless);
-                let is_hopeless = is_hopeless(&turn, &failure, is_reported);
-                self.fail_attempt(agent, &turn, failure, is_hopeless, calls);
+                let is_hopeless = is_hopeless(turn, &failure, is_reported);
+                self.fail_attempt(agent, turn, failure, is_hopeless, calls);
             }
             Decision::Suspend(changes, suspension) => {
-                let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
-                let commit = self.take_over(agent, &turn, changes, turn.message.origin.with_trace(trace));
-                self.entries.begin_group(!cancelled.is_empty() || !copies.is_empty());
-                self.suspend(commit, &turn, *suspension, calls, notes.as_deref());
+                let obsolete = Obsolete::after(agent, turn.message.id, &changes);
+                let commit = self.take_over(agent, turn, changes, turn.message.origin.with_trace(trace));
+                self.entries.begin_group(!obsolete.schedules.is_empty() || !copies.is_empty());
+                self.suspend(commit, turn, *suspension, calls, notes.as_deref());
                 self.keep_results(copies);
-                self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
+                self.cancel_obsolete(&[obsolete]);
             }
-            Decision::Commit(changes) => self.commit_turn(agent, &turn, changes, trace, copies),
+            Decision::Commit(changes) => self.commit_turn(agent, turn, changes, trace, copies),
         }
     }
 
@@ -349,22 +400,21 @@ impl<R> Leadership<R> {
     ) {
         // A turn that has refused or failed has reset nothing.
         copies.retain(|_| matches!(changes.output.reply, TurnReply::Response(_)));
-        let has_messages = !changes.output.sends.is_empty() || !changes.schedules.is_empty();
-        let origin = if has_messages { turn.message.origin.with_trace(trace) } else { Origin::EMPTY };
-        let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
+        let (origin, obsolete) =
+            (changes.origin(turn, trace), Obsolete::after(agent, turn.message.id, &changes));
         let commit = self.take_over(agent, turn, changes, origin);
-        self.entries.begin_group(!cancelled.is_empty() || !copies.is_empty());
+        self.entries.begin_group(!obsolete.schedules.is_empty() || !copies.is_empty());
         self.commit(commit, &turn.message, Some(turn));
         self.keep_results(copies);
-        if is_deletion && turn.message.kind == MessageKind::Delete {
+        if obsolete.is_deletion && turn.message.kind == MessageKind::Delete {
             self.forget_agent(agent);
         }
-        self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
+        self.cancel_obsolete(&[obsolete]);
     }
 
     /// Takes over the changes of a turn, so that the agent's next turn can build on them. Returns the operation that commits
     /// them. `origin` is that of the messages that follow from the turn.
-    fn take_over(
+    pub(super) fn take_over(
         &mut self,
         agent: &AgentRef,
         turn: &RunningTurn,
@@ -397,10 +447,12 @@ impl<R> Leadership<R> {
         }
     }
 
-    /// Cancels the messages of the `schedules` that the message `by` has cancelled. After a deletion, also ends the agent's
-    /// timers and suspended messages. Must precede the agent's next turn, which may be that of one of these messages.
-    fn cancel_obsolete(&mut self, agent: &AgentRef, by: MessageId, schedules: &[String], is_deletion: bool) {
-        for name in schedules {
+    /// Cancels the messages of cancelled schedules. After a deletion, also ends the agent's timers and suspended messages.
+    /// Must precede the agents' next turns, which may be those of these messages.
+    pub(super) fn cancel_obsolete(&mut self, obsolete: &[Obsolete]) {
+        for (agent, name) in
+            obsolete.iter().flat_map(|one| one.schedules.iter().map(|name| (&one.agent, name)))
+        {
             for send in self.schedules.take_firing_to_itself(agent, name) {
                 if !self.callers.contains(send.message_id) {
                     self.refuse_firing(agent, send);
@@ -414,8 +466,8 @@ impl<R> Leadership<R> {
         }
         // In the turn's entry. Afterwards, a new leader could not know that these messages are cancelled.
         self.entries.end_group();
-        if is_deletion {
-            self.end_suspended(agent, by);
+        for Obsolete { agent, by, .. } in obsolete.iter().filter(|one| one.is_deletion) {
+            self.end_suspended(agent, *by);
             for id in self.agents.own_sends(agent) {
                 self.cancel_send(agent.clone(), id, None, None);
             }
@@ -423,8 +475,12 @@ impl<R> Leadership<R> {
         }
     }
 
-    /// Ends a message without a turn. The reply is recorded, so a repeated message gets the same one.
+    /// Ends a message without a turn. The reply is recorded, so a repeated message gets the same one. A transaction
+    /// needs no record, because it never makes a call again.
     pub(super) fn commit_refusal(&mut self, agent: &AgentRef, message: &Message, error: GridError) {
+        if message.attempt().is_some() {
+            return self.reject(agent, message, error);
+        }
         self.agents.add_uncommitted(agent);
         let run = message.send.as_ref().and_then(|send| send.run.as_deref());
         let commit = CommitTurn {

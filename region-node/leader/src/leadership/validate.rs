@@ -57,7 +57,7 @@ impl<R> Leadership<R> {
 
     fn uncommitted_turns(&self) -> BTreeMap<&AgentRef, usize> {
         let mut turns = BTreeMap::new();
-        for agent in self.entries.follow_ups().filter_map(Then::agent_of_turn) {
+        for agent in self.entries.follow_ups().flat_map(Then::agents_of_turns) {
             *turns.entry(agent).or_default() += 1;
         }
         turns

@@ -54,6 +54,8 @@ impl<R> Leadership<R> {
             self.start_inner(&agent);
         }
         self.search_cycles();
+        self.check_holds();
+        self.stop_long_attempts();
     }
 
     /// A control message has arrived.
@@ -61,10 +63,17 @@ impl<R> Leadership<R> {
         if let Err(error) = self.admission.check_region(&agent) {
             return self.effects.push(refuse(reply_to, error));
         }
-        self.effects.push(accept(reply_to));
         match signal {
-            Signal::Probe(probe) => self.probe(agent, id, probe),
-            Signal::Cancel(cancel) => self.cancel(&agent, id, cancel),
+            Signal::Probe(probe) => {
+                self.effects.push(accept(reply_to));
+                self.probe(agent, id, probe);
+            }
+            Signal::Cancel(cancel) => {
+                self.effects.push(accept(reply_to));
+                self.cancel(&agent, id, cancel);
+            }
+            Signal::AskVerdict => self.verdict_asked(agent, id, reply_to),
+            Signal::Resolve(verdict) => self.verdict_told(agent, id, &verdict, reply_to),
         }
     }
 

@@ -67,8 +67,7 @@ impl<R> Leadership<R> {
         let copies: Vec<_> = resets.into_iter().filter_map(copy).collect();
         let size = |copy: &KeepResult| copy.result.as_ref().map_or(0, |value| value.len());
         let written: usize = copies.iter().map(|copy| copy.message_ids.len() * size(copy)).sum();
-        let logged: usize =
-            copies.iter().map(|copy| copy.message_ids.len() * (MessageId::BYTES + 1) + size(copy)).sum();
+        let logged: usize = copies.iter().map(KeepResult::bytes).sum();
         if written > RESET_COPIES_BYTES_MAX || logged > COPY_OPS_BYTES_MAX {
             let text = format!(
                 "the turn resets promises whose results other handlers have not got yet, and their copies would have \
@@ -114,7 +113,7 @@ impl<R> Leadership<R> {
     }
 
     /// Ends the suspended messages of an agent that the message `by` has deleted. Each is refused instead of its next turn.
-    pub(super) fn end_suspended(&mut self, agent: &AgentRef, by: MessageId) {
+    pub(super) fn end_suspended(&mut self, agent: &AgentRef, by: Option<MessageId>) {
         for (id, due_ms) in self.suspensions.mark_deleted(agent, by) {
             self.wake(agent, id, due_ms);
         }

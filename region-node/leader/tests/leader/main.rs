@@ -19,5 +19,6 @@ mod sends;
 mod shares;
 mod subscriptions;
 mod topics;
+mod transactions;
 mod waits;
 mod wakes;

@@ -41,7 +41,7 @@
 //! | `history AGENT` | shows the agent's history |
 //! | `lead` | begins the leadership of the next term |
 //!
-//! `steps` and `subscriptions` have further lines.
+//! `steps`, `subscriptions` and `transactions` have further lines.
 //!
 //! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type. A key with a tag
 //! is that of a partition, and `limit` is a named limit.
@@ -49,6 +49,7 @@
 mod render;
 mod steps;
 mod subscriptions;
+mod transactions;
 
 use afdg_agent::{
     host::{
@@ -145,6 +146,7 @@ struct Region {
     names: BTreeMap<MessageId, String>,
     /// Calls that each turn has made.
     calls: BTreeMap<TurnNumber, CallsMade>,
+    transactions: transactions::Known,
     rendered: Vec<String>,
 }
 
@@ -227,6 +229,7 @@ impl Region {
             checks: VecDeque::new(),
             names: BTreeMap::new(),
             calls: BTreeMap::new(),
+            transactions: Default::default(),
             rendered: Vec::new(),
         };
         region.lead();
@@ -381,7 +384,7 @@ impl Region {
                 self.advance();
             }
             ["lead"] => self.lead(),
-            words => self.run_for_steps(words),
+            words => self.run_for_transactions(words),
         }
         std::mem::take(&mut self.rendered)
     }
@@ -459,6 +462,7 @@ impl Region {
             request,
             chain: Vec::new(),
             reentries: Vec::new(),
+            attempt: None,
             send: None,
             max_staleness: None,
             caller: self.caller(client, None),
@@ -558,7 +562,9 @@ impl Region {
         let (mut failure, mut notes) = (None, None);
         for (ordinal, part) in (0..).zip(rest) {
             let words: Vec<&str> = part.split(':').collect();
-            if steps::add_part(key, &words, &mut output, &mut failure, &mut notes) {
+            if steps::add_part(key, &words, &mut output, &mut failure, &mut notes)
+                || self.transactions.add_part(&words, &mut failure, &mut notes)
+            {
                 continue;
             }
             match words.as_slice() {
@@ -672,7 +678,7 @@ fn start(term: u64, cluster: Cluster, backlog: Backlog) -> Start {
         node: NodeId(1),
         term,
         leadership: 1,
-        seed: 7,
+        seed: 7 + term.saturating_sub(1),
         program: program(),
         node_load: NodeLoad::default(),
         cluster,

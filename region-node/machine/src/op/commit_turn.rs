@@ -109,31 +109,57 @@ impl CommitTurn {
         numbers: &mut Numbers,
         rows: &mut dyn RowsMut,
     ) -> Result<Option<u64>, RowsError> {
-        self.change_entities(rows)?;
         if self.recorded {
             recorded_turns::delete(rows, &self.agent);
         }
+        let is_lost = planted(Bug::ReplyWithoutEffects) && self.message_id.as_bytes()[15].is_multiple_of(8);
+        Effects { changes: if is_lost { &[] } else { &self.changes }, ..self.effects() }.put(numbers, rows)
+    }
+
+    pub(crate) fn effects(&self) -> Effects<'_> {
+        let Self { agent, changes, sends, schedules, origin, publications, .. } = self;
+        Effects { agent, changes, sends, schedules, origin, publications }
+    }
+}
+
+/// What a turn changes besides its own message.
+pub(crate) struct Effects<'a> {
+    pub agent: &'a AgentRef,
+    pub changes: &'a [RowChange],
+    pub sends: &'a [OutgoingSend],
+    pub schedules: &'a [ScheduleChange],
+    pub origin: &'a Origin,
+    pub publications: &'a [Publication],
+}
+
+impl Effects<'_> {
+    /// Writes everything but the publications, and returns the number of the first send.
+    pub(super) fn put(
+        &self,
+        numbers: &mut Numbers,
+        rows: &mut dyn RowsMut,
+    ) -> Result<Option<u64>, RowsError> {
+        self.change_entities(rows)?;
         let first_send = self.put_sends(numbers, rows)?;
-        for change in &self.schedules {
-            change.apply(&self.agent, &self.origin, numbers, rows)?;
+        for change in self.schedules {
+            change.apply(self.agent, self.origin, numbers, rows)?;
         }
         Ok(first_send)
     }
 
     fn change_entities(&self, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
-        let lost = planted(Bug::ReplyWithoutEffects) && self.message_id.as_bytes()[15].is_multiple_of(8);
-        for change in self.changes.iter().filter(|_| !lost) {
+        for change in self.changes {
             match change {
-                RowChange::Put { key, value } => rows.put(entities::key(&self.agent, key), value.clone()),
-                RowChange::Delete { key } => rows.delete(entities::key(&self.agent, key)),
+                RowChange::Put { key, value } => rows.put(entities::key(self.agent, key), value.clone()),
+                RowChange::Delete { key } => rows.delete(entities::key(self.agent, key)),
                 RowChange::DropPrefix { .. } => {}
             }
         }
         // Last, because the heads are changed by the same turn.
-        for change in self.changes.iter().filter(|_| !lost) {
+        for change in self.changes {
             if let RowChange::DropPrefix { prefix, head } = change {
-                let head = head.as_ref().map(|head| entities::key(&self.agent, head));
-                garbage::put(rows, &entities::key(&self.agent, prefix), head)?;
+                let head = head.as_ref().map(|head| entities::key(self.agent, head));
+                garbage::put(rows, &entities::key(self.agent, prefix), head)?;
             }
         }
         Ok(())
@@ -145,8 +171,8 @@ impl CommitTurn {
             return Ok(None);
         }
         let first = numbers.assign(self.sends.len() as u64, rows);
-        for (number, send) in (first..).zip(&self.sends) {
-            outbox::put(rows, &self.agent, number, send, &self.origin)?;
+        for (number, send) in (first..).zip(self.sends) {
+            outbox::put(rows, self.agent, number, send, self.origin)?;
         }
         Ok(Some(first))
     }

@@ -28,6 +28,11 @@ pub struct KeepResult {
 }
 
 impl KeepResult {
+    /// Returns the approximate size in an entry.
+    pub fn bytes(&self) -> usize {
+        self.message_ids.len() * (MessageId::BYTES + 1) + self.result.as_ref().map_or(0, |value| value.len())
+    }
+
     pub(crate) fn apply(
         &self,
         term: u64,

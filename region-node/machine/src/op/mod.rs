@@ -13,12 +13,14 @@ mod accept_records;
 mod accept_send;
 mod cancel_schedule;
 mod collect_garbage;
+mod commit_transaction;
 mod commit_turn;
 mod compact_records;
 mod complete_promise;
 mod fail_attempt;
 mod fire_schedule;
 mod follow_definitions;
+mod forget_decisions;
 mod forget_finished;
 mod forget_ids;
 mod keep_id;
@@ -26,6 +28,8 @@ mod keep_result;
 mod mark_idle;
 mod mark_stuck;
 mod note_completion;
+mod part_effects;
+mod prepare_turn;
 mod publication;
 mod record_finished;
 mod record_step;
@@ -34,6 +38,7 @@ mod recover;
 mod release_version;
 mod remove_chosen_tombstones;
 mod remove_tombstones;
+mod resolve_turns;
 mod restore;
 mod save_positions;
 mod schedule_change;
@@ -49,12 +54,14 @@ pub use accept_records::{AcceptRecords, ReplayRecords, SubscribedRecord};
 pub use accept_send::AcceptSend;
 pub use cancel_schedule::CancelSchedule;
 pub use collect_garbage::{CollectGarbage, GARBAGE_ROWS_PER_OP};
+pub use commit_transaction::CommitTransaction;
 pub use commit_turn::{CommitTurn, RowChange};
 pub use compact_records::CompactRecords;
 pub use complete_promise::CompletePromise;
 pub use fail_attempt::{FailAttempt, Next};
 pub use fire_schedule::{FireSchedule, Placed};
 pub use follow_definitions::FollowDefinitions;
+pub use forget_decisions::ForgetDecisions;
 pub use forget_finished::ForgetFinished;
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
@@ -62,6 +69,8 @@ pub use keep_result::KeepResult;
 pub use mark_idle::MarkIdle;
 pub use mark_stuck::MarkStuck;
 pub use note_completion::NoteCompletion;
+pub use part_effects::PartEffects;
+pub use prepare_turn::PrepareTurn;
 pub(crate) use publication::EventBatches;
 pub use publication::{Appended, Content, Event, KeyedEvent, Publication};
 pub use record_finished::RecordFinished;
@@ -71,6 +80,7 @@ pub use recover::Recover;
 pub use release_version::ReleaseVersion;
 pub use remove_chosen_tombstones::RemoveChosenTombstones;
 pub use remove_tombstones::RemoveTombstones;
+pub use resolve_turns::ResolveTurns;
 pub use restore::{Restore, RestoreStep};
 pub use save_positions::SavePositions;
 pub use schedule_change::{NewSchedule, ScheduleChange};
@@ -129,12 +139,20 @@ pub enum Op {
     ForgetFinished(ForgetFinished),
     NoteCompletion(NoteCompletion),
     MarkIdle(MarkIdle),
+    PrepareTurn(PrepareTurn),
+    CommitTransaction(Box<CommitTransaction>),
+    ResolveTurns(ResolveTurns),
+    ForgetDecisions(ForgetDecisions),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::PrepareTurn(_)
+            | Self::CommitTransaction(_)
+            | Self::ResolveTurns(_)
+            | Self::ForgetDecisions(_) => Feature::Transactions.version(),
             op if op.parent().is_some() => Feature::UsesOfKeys.version(),
             Self::MarkIdle(_) => Feature::Expiry.version(),
             Self::RecordFinished(_) | Self::ForgetFinished(_) | Self::NoteCompletion(_) => {
@@ -217,6 +235,9 @@ impl Op {
             Self::KeepResult(op) => Some(&op.agent),
             Self::RecordFinished(op) => Some(&op.key.agent),
             Self::NoteCompletion(op) => Some(&op.agent),
+            Self::PrepareTurn(op) => Some(&op.agent),
+            Self::CommitTransaction(op) => Some(&op.turn.agent),
+            Self::ResolveTurns(op) => Some(&op.agent),
             Self::ForgetFinished(ForgetFinished { scope: Scope::Agent(agent), .. }) => Some(agent),
             Self::ForgetFinished(ForgetFinished { scope: Scope::Type(_), .. }) => None,
             Self::KeepId(_)
@@ -232,6 +253,7 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::MarkIdle(_)
+            | Self::ForgetDecisions(_)
             | Self::Recover(_)
             | Self::Restore(_)
             | Self::Shift(_) => None,
@@ -250,24 +272,46 @@ impl Op {
         if let Self::AcceptRecords(op) | Self::ReplayRecords(ReplayRecords { accept: op, .. }) = self {
             return op.records.iter().all(|record| slots.contains(Slot::of(&record.agent)));
         }
-        let publications = self.turn().into_iter().flat_map(|turn| &turn.publications);
-        let mut named = publications.map(|one| one.partition.slot).chain(self.agent().map(Slot::of));
-        named.all(|slot| slots.contains(slot))
+        if let Self::ForgetDecisions(op) = self {
+            return op.attempts.iter().all(|(root, _)| slots.contains(Slot::of(root)));
+        }
+        let mut publications = self.effects().flat_map(|effects| effects.publications);
+        let mut agents = self.agent().into_iter().chain(self.parts().iter().map(|part| &part.agent));
+        publications.all(|one| slots.contains(one.partition.slot))
+            && agents.all(|agent| slots.contains(Slot::of(agent)))
+    }
+
+    /// Returns the effects of all turns that the operation commits.
+    pub(crate) fn effects(&self) -> impl Iterator<Item = commit_turn::Effects<'_>> {
+        self.turn().map(CommitTurn::effects).into_iter().chain(self.parts().iter().map(PartEffects::effects))
+    }
+
+    /// Returns the parts of a transaction that the operation commits. They may be of other agents than [`Op::agent`].
+    pub fn parts(&self) -> &[PartEffects] {
+        match self {
+            Self::CommitTransaction(op) => &op.parts,
+            Self::ResolveTurns(op) => &op.parts,
+            _ => &[],
+        }
     }
 
     /// Returns the effects of a turn, if the operation commits them.
     pub(crate) fn turn(&self) -> Option<&CommitTurn> {
-        if let Self::SuspendTurn(op) = self {
-            return Some(&op.turn);
+        match self {
+            Self::CommitTurn(turn) => Some(turn),
+            Self::SuspendTurn(op) => Some(&op.turn),
+            Self::CommitTransaction(op) => Some(&op.turn),
+            _ => None,
         }
-        if let Self::CommitTurn(turn) = self { Some(turn) } else { None }
     }
 
     pub(crate) fn turn_mut(&mut self) -> Option<&mut CommitTurn> {
-        if let Self::SuspendTurn(op) = self {
-            return Some(&mut op.turn);
+        match self {
+            Self::CommitTurn(turn) => Some(turn),
+            Self::SuspendTurn(op) => Some(&mut op.turn),
+            Self::CommitTransaction(op) => Some(&mut op.turn),
+            _ => None,
         }
-        if let Self::CommitTurn(turn) = self { Some(turn) } else { None }
     }
 
     /// See [`RecordedTurn::overlaps`](crate::table::recorded_turns::RecordedTurn::overlaps).
@@ -328,6 +372,10 @@ impl Op {
             | Self::NoteCompletion(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
+            | Self::PrepareTurn(_)
+            | Self::CommitTransaction(_)
+            | Self::ResolveTurns(_)
+            | Self::ForgetDecisions(_)
             | Self::SuspendTurn(_) => None,
         }
     }
@@ -367,6 +415,10 @@ impl Op {
             | Self::NoteCompletion(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
+            | Self::PrepareTurn(_)
+            | Self::CommitTransaction(_)
+            | Self::ResolveTurns(_)
+            | Self::ForgetDecisions(_)
             | Self::SuspendTurn(_) => None,
         }
     }
@@ -376,6 +428,7 @@ impl Op {
         match self {
             Self::CommitTurn(op) => Some(&op.origin),
             Self::SuspendTurn(op) => Some(&op.turn.origin),
+            Self::CommitTransaction(op) => Some(&op.turn.origin),
             Self::RecordTurn(op) => Some(&op.turn.origin),
             Self::AcceptSend(op) => Some(&op.send.origin),
             Self::MarkStuck(_)
@@ -407,6 +460,9 @@ impl Op {
             | Self::ForgetFinished(_)
             | Self::NoteCompletion(_)
             | Self::RecordStep(_)
+            | Self::PrepareTurn(_)
+            | Self::ResolveTurns(_)
+            | Self::ForgetDecisions(_)
             | Self::CompletePromise(_) => None,
         }
     }
@@ -415,6 +471,7 @@ impl Op {
         match self {
             Self::CommitTurn(op) => Some(&mut op.origin),
             Self::SuspendTurn(op) => Some(&mut op.turn.origin),
+            Self::CommitTransaction(op) => Some(&mut op.turn.origin),
             Self::RecordTurn(op) => Some(&mut op.turn.origin),
             Self::AcceptSend(op) => Some(&mut op.send.origin),
             Self::MarkStuck(_)
@@ -446,6 +503,9 @@ impl Op {
             | Self::ForgetFinished(_)
             | Self::NoteCompletion(_)
             | Self::RecordStep(_)
+            | Self::PrepareTurn(_)
+            | Self::ResolveTurns(_)
+            | Self::ForgetDecisions(_)
             | Self::CompletePromise(_) => None,
         }
     }
@@ -461,6 +521,10 @@ pub enum OpOutcome {
     Appended(Appended),
     /// Like `Committed`, but the message waits in the inbox as `send`.
     Suspended { first_send: Option<u64>, send: Box<AcceptedSend> },
+    /// The parts are committed. Contains the number of each one's first send.
+    Resolved { first_sends: Vec<Option<u64>> },
+    /// `Committed` for the transaction's first turn, and `Resolved` for its parts.
+    TransactionCommitted { first_send: Option<u64>, first_sends: Vec<Option<u64>> },
     /// The promise has its result. If its message has become due, `was_due_ms` is the previous due time.
     Completed { was_due_ms: Option<u64> },
     /// These messages have become due. Contains their previous due times.
@@ -473,7 +537,7 @@ pub enum OpOutcome {
     /// An earlier turn of this agent was refused in this leadership, so this turn ran on effects that were
     /// never committed.
     RefusedBase,
-    /// The turn is recorded, so its calls may be sent.
+    /// The turn is recorded, so its calls may be sent. Or its part is stored, so its answer may be.
     Recorded,
     /// Another turn of the agent is already recorded. An agent has at most one recorded turn.
     RefusedOccupied,
@@ -505,4 +569,17 @@ pub enum OpOutcome {
     NotOwned,
     /// The operation is complete. For housekeeping, `more` tells whether another operation is needed.
     Done { more: bool },
+}
+
+impl OpOutcome {
+    /// Returns `true` if the effects of the operation's turns are committed, and their events have to be appended.
+    pub(crate) fn commits_events(&self) -> bool {
+        matches!(
+            self,
+            Self::Committed { .. }
+                | Self::Suspended { .. }
+                | Self::Resolved { .. }
+                | Self::TransactionCommitted { .. }
+        )
+    }
 }

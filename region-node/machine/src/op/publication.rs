@@ -125,17 +125,33 @@ fn headers(agent: &AgentRef, message: &Bytes) -> Vec<Header> {
     headers.map(|(name, value)| Header { name: name.into(), value: Some(value) }).collect()
 }
 
+impl Content {
+    /// Returns the size of the parts that can be large.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Event(event) => event.message.len() + event.value.len(),
+            Self::KeyedEvent(event) => {
+                event.key.len() + event.message.len() + event.value.as_ref().map_or(0, Bytes::len)
+            }
+            Self::Batch { batch, .. } => batch.len(),
+            Self::DeleteRecords { .. } => 0,
+        }
+    }
+
+    /// Returns the record of a handler of `agent`, or `None` for a request to the partition's agent.
+    pub fn to_record(&self, agent: &AgentRef) -> Option<Record> {
+        match self {
+            Self::Event(event) => Some(event.to_record(agent)),
+            Self::KeyedEvent(event) => Some(event.to_record(agent)),
+            Self::Batch { .. } | Self::DeleteRecords { .. } => None,
+        }
+    }
+}
+
 impl Publication {
     /// Returns the size of the parts that can be large.
     pub fn bytes(&self) -> usize {
-        match &self.content {
-            Content::Event(event) => event.message.len() + event.value.len(),
-            Content::KeyedEvent(event) => {
-                event.key.len() + event.message.len() + event.value.as_ref().map_or(0, Bytes::len)
-            }
-            Content::Batch { batch, .. } => batch.len(),
-            Content::DeleteRecords { .. } => 0,
-        }
+        self.content.bytes()
     }
 
     /// Returns `true` for a record of a handler, and `false` for a request to the partition's agent.
@@ -224,11 +240,7 @@ pub(crate) struct EventBatches(BTreeMap<PartitionId, (Rollover, Vec<BatchBuilder
 impl EventBatches {
     pub fn add(&mut self, agent: &AgentRef, publications: &[Publication]) {
         for Publication { partition, rollover, content } in publications {
-            let record = match content {
-                Content::Event(event) => event.to_record(agent),
-                Content::KeyedEvent(event) => event.to_record(agent),
-                Content::Batch { .. } | Content::DeleteRecords { .. } => continue,
-            };
+            let Some(record) = content.to_record(agent) else { continue };
             let (_, batches) = self.0.entry(*partition).or_insert((*rollover, Vec::new()));
             let has_room = |batch: &mut BatchBuilder| batch.bytes() + record.bytes() <= EVENT_BATCH_BYTES;
             let mut batch = batches.pop_if(has_room).unwrap_or_default();

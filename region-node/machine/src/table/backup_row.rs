@@ -2,21 +2,23 @@
 //! other regions.
 
 use super::{
-    ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DEFINITIONS, ENTITIES, EXPIRIES, FENCE,
-    FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, IDLE, IDLE_TYPES, INBOX,
+    ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DECISIONS, DEFINITIONS, ENTITIES, EXPIRIES,
+    FENCE, FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, IDLE, IDLE_TYPES, INBOX,
     INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS,
-    POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES,
-    SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES, VALUE_VERSION_WITH_FRONT,
-    accepted_offsets,
+    PARTS, POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN,
+    ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES,
+    VALUE_VERSION_WITH_FRONT, accepted_offsets,
     dead_letters::{self, DeadLetter},
+    decisions::{self, Decision},
     decode_value, decode_with_origin, definitions, entities, finished, garbage, idle,
     inbox::{self, AcceptedSend, Place},
     outbox::{self, OutgoingSend},
     partitions,
+    parts::{self, Part},
     positions::{self, Position},
     put_agent,
     recorded_turns::{self, RecordedTurn},
-    replies::{self, Reply},
+    replies::{self, Reply, TurnReply},
     restore::Gap,
     schedules::{self, Progress, Schedule},
     steps::{self, StepKey, StepState, StoredStep},
@@ -24,7 +26,7 @@ use super::{
 };
 use crate::Suspended;
 use afdg_types::{
-    AgentRef, MessageId, Origin, RowsError, RowsMut, Slot, SubscriptionId,
+    AgentRef, MessageId, Origin, Reason, RowsError, RowsMut, Slot, SubscriptionId,
     named_limits::LIMIT_TYPE,
     planted::{Bug, planted},
     segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
@@ -119,6 +121,20 @@ pub fn has_parent(row: &BackupRow) -> bool {
     matches!(row, BackupRow::RecordedTurn { turn, .. } if turn.parent.is_some())
 }
 
+/// Returns `true` if the row needs [`Feature::Transactions`](afdg_types::Feature::Transactions).
+pub fn is_of_transaction(row: &BackupRow) -> bool {
+    let is_conflict =
+        |reply: &TurnReply| matches!(reply, TurnReply::Failed { reason: Reason::TransactionConflict, .. });
+    match row {
+        BackupRow::Part { .. } | BackupRow::Decision { .. } => true,
+        BackupRow::Reply { reply, .. } => is_conflict(&reply.reply),
+        BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. } => {
+            send.last_failure.as_ref().is_some_and(is_conflict)
+        }
+        _ => false,
+    }
+}
+
 /// Returns `true` if the row contains a wait, a promise with a label, or a timeline.
 pub fn is_of_workflow(key: &Bytes, value: &Bytes) -> bool {
     if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
@@ -145,7 +161,7 @@ pub fn agent_prefixes(agent: Option<&AgentRef>) -> Vec<Vec<u8>> {
         }
         key
     };
-    [ENTITIES, RECORDED_TURNS, INBOX, OUTBOX, SCHEDULES, SCHEDULE_PROGRESS].map(prefix).into()
+    [ENTITIES, RECORDED_TURNS, INBOX, OUTBOX, SCHEDULES, SCHEDULE_PROGRESS, PARTS].map(prefix).into()
 }
 
 /// A decoded row of a backup.
@@ -203,6 +219,15 @@ pub enum BackupRow {
     Idle {
         agent: AgentRef,
         since_ms: u64,
+    },
+    Part {
+        agent: AgentRef,
+        number: u64,
+        part: Part,
+    },
+    Decision {
+        root: AgentRef,
+        decision: Decision,
     },
     Reply {
         id: MessageId,
@@ -293,6 +318,14 @@ impl BackupRow {
                 let (agent, since_ms) = idle::decode(key, value).ok_or_else(malformed)?;
                 Self::Idle { agent, since_ms }
             }
+            PARTS => {
+                let (agent, number, part) = parts::read(key, value)?;
+                Self::Part { agent, number, part }
+            }
+            DECISIONS => {
+                let (root, decision) = decisions::read(key, value)?;
+                Self::Decision { root, decision }
+            }
             ROUTER_REPLIES | LASTING_REPLIES => {
                 let id = MessageId::from_bytes(&key[1..]).map_err(|_| malformed())?;
                 Self::Reply { id, reply: decode_value("reply", value)? }
@@ -348,6 +381,8 @@ impl BackupRow {
             | Self::Step { key: StepKey { agent, .. }, .. }
             | Self::Finished { key: finished::Key { agent, .. }, .. }
             | Self::Idle { agent, .. }
+            | Self::Part { agent, .. }
+            | Self::Decision { root: agent, .. }
             | Self::Garbage { agent, .. } => Some(agent),
         }
     }
@@ -404,6 +439,8 @@ impl BackupRow {
             Self::Step { key, step } => steps::put(rows, &key, &step)?,
             Self::Finished { key, finished } => finished::put(rows, &key, &finished)?,
             Self::Idle { agent, since_ms } => idle::put(rows, &agent, gap.skip(since_ms))?,
+            Self::Part { agent, number, part } => parts::put(rows, &agent, number, &part)?,
+            Self::Decision { root, decision } => decisions::put(rows, &root, &decision)?,
             Self::Garbage { key, value, .. } => rows.put(key, value),
             Self::Partition { key, value, .. } => partitions::restore_row(rows, key, value, gap)?,
             Self::Subscription { id, key, value, .. } => {

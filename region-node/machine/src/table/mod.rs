@@ -1,8 +1,8 @@
 //! The tables of a region, one per file. The first byte of a row's key identifies its table, and is never
 //! reused for another one.
 //!
-//! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`], [`steps`] and
-//! [`refusals`], the agent's slot comes next in the key, and in [`partitions`], [`producers`] and [`compacted`] the partition's, so that the rows of a slot are one range. Rows in
+//! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`], [`steps`], [`parts`],
+//! [`decisions`] and [`refusals`], the agent's slot comes next in the key, and in [`partitions`], [`producers`] and [`compacted`] the partition's, so that the rows of a slot are one range. Rows in
 //! [`garbage`] contain prefixes of entity keys. Replies and the index of accepted sends have keys with the
 //! message id, and their values contain the slot or the agent. In [`accepted_offsets`] and [`positions`], the slot
 //! follows the subscription, so that the rows of a deleted one are one range. [`owned_rows`] has to know every table.
@@ -13,6 +13,7 @@ pub mod by_agent;
 pub mod compacted;
 mod compacted_record;
 pub mod dead_letters;
+pub mod decisions;
 pub mod definitions;
 pub mod entities;
 pub mod fence;
@@ -28,6 +29,7 @@ pub mod owned_rows;
 pub mod ownership;
 mod partition_head;
 pub mod partitions;
+pub mod parts;
 pub mod positions;
 pub mod producers;
 pub mod recorded_turns;
@@ -63,6 +65,8 @@ const ACCEPTED_OFFSETS: u8 = 0x28;
 const POSITIONS: u8 = 0x29;
 const FINISHED: u8 = 0x2a;
 const IDLE: u8 = 0x2b;
+const PARTS: u8 = 0x2c;
+const DECISIONS: u8 = 0x2d;
 const ROUTER_REPLIES: u8 = 0x30;
 const LASTING_REPLIES: u8 = 0x31;
 const EXPIRIES: u8 = 0x32;

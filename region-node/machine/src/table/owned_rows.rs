@@ -4,9 +4,10 @@
 //! they are purged. Such rows may be incomplete, and must be hidden from everything except the shift.
 
 use super::{
-    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, FINISHED, GARBAGE, IDLE, INBOX, INDEX_ENTRIES,
-    LASTING_REPLIES, OUTBOX, PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS,
-    SCHEDULES, STEPS, SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value, inbox::Place, replies::Reply,
+    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, DECISIONS, ENTITIES, FINISHED, GARBAGE, IDLE, INBOX,
+    INDEX_ENTRIES, LASTING_REPLIES, OUTBOX, PARTITION_HEADS, PARTS, POSITIONS, RECORDED_TURNS,
+    ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS, SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value,
+    inbox::Place, replies::Reply,
 };
 use afdg_types::{
     Rows, RowsError, RowsMut, Slot, SlotSet, prefix_end,
@@ -47,6 +48,8 @@ fn slot_in(key: &[u8]) -> SlotIn {
             | STEPS
             | FINISHED
             | IDLE
+            | PARTS
+            | DECISIONS
             | PARTITION_HEADS..=TOMBSTONES
             | SEGMENTS
             | CHUNKS,

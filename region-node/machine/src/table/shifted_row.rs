@@ -1,7 +1,7 @@
 //! Writes and deletes the rows of slots that are shifted. Their bytes stay as they are.
 
 use super::{
-    ACCEPTED_OFFSETS, FINISHED, IDLE, decode_value, finished, idle,
+    ACCEPTED_OFFSETS, DECISIONS, FINISHED, IDLE, decode_value, finished, idle,
     owned_rows::{is_keyed_by_id, is_reply, slot_of},
     replies::{self, Reply},
 };
@@ -28,7 +28,9 @@ pub(crate) fn put(
     if key[0] == CHUNKS {
         return append(rows, key, value);
     }
-    if key[0] == ACCEPTED_OFFSETS && planted(Bug::OffsetsNotShifted) {
+    if key[0] == ACCEPTED_OFFSETS && planted(Bug::OffsetsNotShifted)
+        || key[0] == DECISIONS && planted(Bug::DecisionsNotShifted)
+    {
         return Ok(true);
     }
     if key[0] == FINISHED {

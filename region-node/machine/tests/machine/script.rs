@@ -350,6 +350,10 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::Committed { first_send: None } => "committed".to_owned(),
         OpOutcome::Committed { first_send: Some(first) } => format!("committed, sends from {first}"),
         OpOutcome::Duplicate { digest: _, reply } => format!("duplicate, {}", render_reply(reply)),
+        OpOutcome::Resolved { first_sends } => format!("resolved, sends from {first_sends:?}"),
+        OpOutcome::TransactionCommitted { first_send, first_sends } => {
+            format!("committed, sends from {first_send:?} and {first_sends:?}")
+        }
         OpOutcome::RefusedBase => "refused: its base was".to_owned(),
         OpOutcome::Recorded => "recorded".to_owned(),
         OpOutcome::RefusedOccupied => "refused: another turn stands there".to_owned(),

@@ -1,6 +1,5 @@
 //! Cancels calls for which a turn no longer waits.
 
-use super::Inner;
 use afdg_router::{OutgoingMessage, Router};
 use afdg_types::{AgentRef, Cancel, Control, MessageId};
 use std::{convert::Infallible, time::Duration};
@@ -11,22 +10,20 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a cancellation is repeated while the call still waits.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
 
-impl Inner {
-    /// Cancels the call from `until_ms` on. Repeats the cancellation, because it can get lost or overtake the call. Never
-    /// returns.
-    pub(super) async fn cancel_from(
-        &self,
-        until_ms: Option<u64>,
-        callee: AgentRef,
-        id: MessageId,
-    ) -> Infallible {
-        let Some(until_ms) = until_ms else { return std::future::pending().await };
-        let left_ms = until_ms.saturating_sub(self.router.now_ms());
-        tokio::time::sleep(Duration::from_millis(left_ms)).await;
-        loop {
-            cancel_call(&self.router, callee.clone(), id).await;
-            tokio::time::sleep(CANCEL_INTERVAL).await;
-        }
+/// Cancels the call from `until_ms` on. Repeats the cancellation, because it can get lost or overtake the call. Never
+/// returns.
+pub(super) async fn cancel_from(
+    router: &Router,
+    until_ms: Option<u64>,
+    callee: AgentRef,
+    id: MessageId,
+) -> Infallible {
+    let Some(until_ms) = until_ms else { return std::future::pending().await };
+    let left_ms = until_ms.saturating_sub(router.now_ms());
+    tokio::time::sleep(Duration::from_millis(left_ms)).await;
+    loop {
+        cancel_call(router, callee.clone(), id).await;
+        tokio::time::sleep(CANCEL_INTERVAL).await;
     }
 }
 

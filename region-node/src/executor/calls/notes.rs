@@ -66,6 +66,11 @@ impl Calls {
 
     /// Returns the calls and the notes of a turn that has ended.
     pub fn end(&self) -> (Option<Box<CallSummary>>, Option<Box<TurnNotes>>) {
+        if let Some(called) = self.inner.transaction.get().map(|transaction| transaction.called())
+            && called != Default::default()
+        {
+            self.inner.note(|notes| notes.called = called);
+        }
         let is_plain = {
             let runs = self.inner.runs();
             runs.made.is_empty() && runs.notes.notes.is_none()

@@ -49,8 +49,8 @@ impl Calls {
         name: &str,
         value: Bytes,
     ) -> Result<Bytes, TurnFailure> {
-        // Read-only and inner turns never run again.
-        let Ok(turn) = self.turn_for_steps() else { return Ok(value) };
+        // Read-only and inner turns never run again, and those of transactions begin anew.
+        let Some(turn) = self.turn_for_notes() else { return Ok(value) };
         let (step, _in_progress) =
             (RunningStep::new(self, turn, rows, note_step(name)), self.inner.start_waiting());
         self.inner.runs().may_lack_calls = true;
@@ -146,7 +146,7 @@ impl Calls {
         name: &str,
         is_speculative: bool,
     ) -> Result<Option<StepResult>, TurnFailure> {
-        if is_speculative {
+        if is_speculative && !self.is_in_transaction() {
             let _in_progress = self.inner.start_waiting();
             self.inner.record_turn().await;
         }
@@ -154,7 +154,7 @@ impl Calls {
     }
 
     fn stored_note(&self, rows: &dyn Rows, name: &str) -> Result<Option<StepResult>, TurnFailure> {
-        let Ok(turn) = self.turn_for_steps() else { return Ok(None) };
+        let Some(turn) = self.turn_for_notes() else { return Ok(None) };
         self.inner.runs().may_lack_calls = true;
         steps::note(rows, &turn.agent, self.inner.message_id, name).map_err(storage)
     }

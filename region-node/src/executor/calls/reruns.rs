@@ -19,6 +19,7 @@ impl Calls {
     /// Implements [`afdg_agent::host::TurnView::report_restart`].
     pub fn report_restart(&self) {
         self.inner.runs().begin_next(Duration::ZERO);
+        self.inner.transaction.get().inspect(|transaction| transaction.restart());
     }
 
     /// Lets the turn's waits for its host count towards the limit on its type's waiting messages.

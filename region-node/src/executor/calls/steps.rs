@@ -17,6 +17,7 @@ use afdg_region_machine::{
 use afdg_types::{
     Feature, MessageId, RequestDigest, Rows, RowsError,
     steps::{StepResult, action_step, is_note, promise_step},
+    transactions::NO_STEPS,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -55,8 +56,17 @@ impl Calls {
     }
 
     /// Returns the turn, if it may have steps.
+    pub(super) fn turn_for_notes(&self) -> Option<&TurnHandle> {
+        self.inner.turn.as_ref().filter(|_| !self.inner.is_inner && !self.is_in_transaction())
+    }
+
+    /// Like [`Calls::turn_for_notes`], for a step that the handler has asked for.
     pub(super) fn turn_for_steps(&self) -> Result<&TurnHandle, TurnFailure> {
-        self.inner.turn.as_ref().filter(|_| !self.inner.is_inner).ok_or_else(|| {
+        if self.is_in_transaction() {
+            self.report_hopeless();
+            return Err(TurnFailure::Step(NO_STEPS.to_owned()));
+        }
+        self.turn_for_notes().ok_or_else(|| {
             let text =
                 "a message that has entered while a turn of its agent waits can't use actions or promises";
             TurnFailure::Step(text.to_owned())

@@ -108,21 +108,21 @@ fn admit(
     let timeout = Duration::from_millis(message.timeout_ms.min(limits::CALL_TIMEOUT_MS_MAX));
     let deadline = (message.timeout_ms > 0).then(|| handle.elapsed_at(now + timeout));
     let caller = |reply_to| Caller { reply_to, deadline, number: message.caller };
-    let (send, max_staleness) = match purpose {
-        Purpose::Call => (None, None),
-        Purpose::Read { max_staleness } => (None, Some(max_staleness)),
-        Purpose::Send(sending) => (Some(sending), None),
+    let signal = |agent, signal, reply_to| handle.send(Input::Signal { agent, message_id, signal, reply_to });
+    let (send, max_staleness, attempt) = match purpose {
+        Purpose::Call => (None, None, None),
+        Purpose::Read { max_staleness } => (None, Some(max_staleness), None),
+        Purpose::Send(sending) => (Some(sending), None, None),
+        Purpose::Join(attempt) => (None, None, Some(attempt)),
         Purpose::Control(Control::Attach) => {
             let attach = Attach { agent, method: message.method, message_id, caller: caller(reply_to) };
             return handle.send(Input::Attach(attach));
         }
-        Purpose::Control(Control::Probe(probe)) => {
-            let signal = Signal::Probe(probe);
-            return handle.send(Input::Signal { agent, message_id, signal, reply_to });
-        }
-        Purpose::Control(Control::Cancel(cancel)) => {
-            let signal = Signal::Cancel(cancel);
-            return handle.send(Input::Signal { agent, message_id, signal, reply_to });
+        Purpose::Control(Control::Probe(probe)) => return signal(agent, Signal::Probe(probe), reply_to),
+        Purpose::Control(Control::Cancel(cancel)) => return signal(agent, Signal::Cancel(cancel), reply_to),
+        Purpose::Control(Control::AskVerdict) => return signal(agent, Signal::AskVerdict, reply_to),
+        Purpose::Control(Control::Resolve(verdict)) => {
+            return signal(agent, Signal::Resolve(verdict), reply_to);
         }
         Purpose::Control(Control::Watch { seen }) => {
             let watch = Watch { region: RegionId(message.region), agent, seen, timeout, reply_to };
@@ -143,6 +143,7 @@ fn admit(
         chain,
         reentries,
         send,
+        attempt,
         max_staleness,
         origin: origin.with_trace(span.context()),
         caller: caller(reply_to.observed(&here.hops, now, span)),

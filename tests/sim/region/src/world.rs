@@ -356,6 +356,9 @@ impl World {
                     self.violation = Some(format!("the leader has to start over: {why}"))
                 }
                 Effect::AbortTurn { .. }
+                | Effect::AttemptBegun { .. }
+                | Effect::AskVerdict { .. }
+                | Effect::Resolve { .. }
                 | Effect::Compact(_)
                 | Effect::ExpireTombstones { .. }
                 | Effect::InnerTurnsCommitted { .. }

@@ -2,8 +2,11 @@
 
 use super::{Client, Region, START_MS};
 use afdg_region_leader::{Effect, Input, Role, Signal};
-use afdg_region_machine::{Op, op::Next};
-use afdg_types::{CallError, MessageId};
+use afdg_region_machine::{
+    Op,
+    op::{Next, PartEffects},
+};
+use afdg_types::{CallError, MessageId, transactions::Verdict};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 
@@ -31,6 +34,16 @@ impl Region {
                 }
                 // The reply to a signal.
                 Effect::Reply { to, .. } if to.is_empty() => continue,
+                Effect::Reply { to, result: Ok(answer) } if self.transactions.awaits(&to) => {
+                    self.render_answer(to, &answer)
+                }
+                Effect::AttemptBegun { attempt, .. } => format!("attempt {}", self.name_attempt(attempt)),
+                Effect::AskVerdict { agent, attempt } => {
+                    format!("verdict? {} {}", agent.key(), self.name(attempt.id))
+                }
+                Effect::Resolve { agent, attempt, .. } => {
+                    format!("resolve {} {}", agent.key(), self.name(attempt))
+                }
                 Effect::Reply { to, result } => format!("reply {to} {}", render_result(&result)),
                 Effect::StartTurn(start) => {
                     let (key, id) = (start.turn.agent.key().to_owned(), self.name(start.turn.message_id));
@@ -70,6 +83,9 @@ impl Region {
                     let what = match &signal {
                         Signal::Probe(probe) => format!("probe {:?}", probe.stage),
                         Signal::Cancel(_) => "cancel".to_owned(),
+                        Signal::AskVerdict => "verdict?".to_owned(),
+                        Signal::Resolve(Verdict::Aborted) => "abort".to_owned(),
+                        Signal::Resolve(Verdict::Committed(_)) => "release".to_owned(),
                     };
                     let line = format!("{what} {} {}", agent.key(), self.name(message_id));
                     self.signals.push((agent, message_id, signal));
@@ -109,6 +125,20 @@ impl Region {
                 let records = " +record".repeat(op.publications.len());
                 format!("turn {} {} {reply}{records}", op.agent.key(), self.name(op.message_id))
             }
+            Op::PrepareTurn(op) => format!("part {} {}", op.agent.key(), op.number),
+            Op::CommitTransaction(op) => {
+                let remote = op.decision.iter().flat_map(|decision| &decision.participants);
+                let remote: String = remote.map(|(agent, _)| format!(" decides {}", agent.key())).collect();
+                format!(
+                    "{}{}{remote}",
+                    self.render_op(&Op::CommitTurn(op.turn.clone())),
+                    render_parts(&op.parts)
+                )
+            }
+            Op::ResolveTurns(op) => {
+                format!("resolve {} {}{}", op.agent.key(), op.stored, render_parts(&op.parts))
+            }
+            Op::ForgetDecisions(op) => format!("forget {} decisions", op.attempts.len()),
             Op::RecordTurn(op) => format!("record {} {}", op.agent.key(), self.name(op.turn.message_id)),
             Op::MarkStuck(op) => format!("stuck {} {}", op.agent.key(), self.name(op.message_id)),
             Op::AcceptSend(op) => format!("accept {} {}", op.agent.key(), self.name(op.send.message_id)),
@@ -178,7 +208,21 @@ impl Region {
     }
 }
 
-fn render_result(result: &Result<Bytes, CallError>) -> String {
+fn render_parts(parts: &[PartEffects]) -> String {
+    let render = |part: &PartEffects| {
+        let counts = [
+            ("row", part.changes.len()),
+            ("send", part.sends.len()),
+            ("schedule", part.schedules.len()),
+            ("record", part.publications.len()),
+        ];
+        let effects: String = counts.iter().map(|(what, count)| format!(" +{what}").repeat(*count)).collect();
+        format!(" ({}{effects})", part.agent.key())
+    };
+    parts.iter().map(render).collect()
+}
+
+pub(super) fn render_result(result: &Result<Bytes, CallError>) -> String {
     match result {
         Ok(response) if response.is_empty() => "accepted".to_owned(),
         // Other responses are text, which does not begin with a zero.

@@ -101,6 +101,7 @@ impl World {
             digest,
             chain: message.chain,
             reentries: Vec::new(),
+            attempt: None,
             send: message.send,
             max_staleness: None,
             origin: Default::default(),
