@@ -406,9 +406,9 @@ step_streams() {
   optimized_part "$1" long streams 'purchases or upgrade'
 }
 
-step_in_parts 4 long workers 900 "Python and TypeScript under faults"
+step_in_parts 5 long workers 900 "Python and TypeScript under faults"
 step_workers() {
-  optimized_part "$1" long workers transfers 'purchases or isolation' expiries
+  optimized_part "$1" long workers transfers 'purchases or isolation' expiries transactions
 }
 
 step_in_parts 3 long operations 900 "scaling, full disks, upgrades from releases"

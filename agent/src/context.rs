@@ -66,7 +66,7 @@ use std::{
 /// The turn's changes take effect together when the handler returns `Ok`. They are discarded if the
 /// handler returns `Err`, or if any method of the context failed for a reason of the grid (storage, a
 /// limit, a write in a read-only method), even if the handler ignored that error. Called agents keep their
-/// changes in either case.
+/// changes in either case, unless the method has the option `(afdg.transaction)`.
 pub struct Context {
     agent: AgentRef,
     method: String,

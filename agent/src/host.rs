@@ -338,6 +338,12 @@ pub trait TurnView: Send + Sync + 'static {
         true
     }
 
+    /// Returns `true` if the turn belongs to a transaction.
+    #[doc(hidden)] // For region nodes.
+    fn is_in_transaction(&self) -> bool {
+        false
+    }
+
     /// Returns the place for the chunks of the agent's actions, or `None` if nobody can watch them.
     #[doc(hidden)] // For region nodes.
     fn outputs(&self) -> Option<AgentOutputs> {
@@ -525,6 +531,17 @@ pub enum RowWrite {
         /// The key of the entity's head row.
         head: Option<Bytes>,
     },
+}
+
+impl RowWrite {
+    /// Returns the size of the key and the encoded row.
+    #[doc(hidden)] // For region nodes.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Put(key, row) => key.len() + row.encoded_bytes(),
+            Self::Delete(key) | Self::DropPrefix { prefix: key, .. } => key.len(),
+        }
+    }
 }
 
 /// Why a turn ended without a reply of its handler.

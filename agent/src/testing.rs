@@ -5,6 +5,7 @@
 //! - A turn that refuses or fails changes nothing.
 //! - Agents can call one another. A call back into the call chain is refused, unless the called agent's
 //!   type is re-entrant.
+//! - The effects of a transaction are committed together, or not at all.
 //! - Time and random numbers are set by the test.
 //! - A handler that waits for a promise continues when the test completes it: see [`TestGrid::start`].
 //!   Timeouts and sleeps end when the test moves the time.
@@ -36,6 +37,7 @@ mod scenario;
 mod schedules;
 mod streams;
 mod topics;
+mod transactions;
 mod view;
 mod waits;
 
@@ -50,6 +52,7 @@ use self::{
     promises::Promises,
     schedules::Schedules,
     topics::Topics,
+    transactions::{EndedTurn, Transaction},
     view::{Caller, Seen, TestView},
     waits::Waits,
 };
@@ -57,8 +60,8 @@ use crate::{
     call::{Call, Target},
     error::CallError,
     host::{
-        AgentHost, Reentrancy, RowWrite, Suspension, Turn, TurnBounds, TurnOutput, TurnSend, TurnView,
-        TypeDescription, completed_names,
+        AgentHost, Reentrancy, RowWrite, Suspension, Turn, TurnBounds, TurnSend, TurnView, TypeDescription,
+        completed_names,
     },
     inspect, list,
     native::{AgentType, NativeHost},
@@ -68,6 +71,7 @@ use crate::{
     row::EntityKey,
     store::Store,
 };
+use afdg_declarations::Declarations;
 use afdg_types::{
     AgentRef, GridError, MessageId, Origin, Reason, limits::CALL_CHAIN_AGENTS_MAX,
     saved_workflow::SavedWorkflow,
@@ -75,7 +79,11 @@ use afdg_types::{
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// Initial time of a [`TestGrid`]: 2024-01-01T00:00:00Z.
 pub const NOW_MS_DEFAULT: u64 = 1_704_067_200_000;
@@ -101,6 +109,8 @@ pub(crate) type AgentRows = BTreeMap<Bytes, Bytes>;
 pub struct TestGrid {
     host: Arc<dyn AgentHost>,
     types: Arc<[TypeDescription]>,
+    /// The methods that are transactions, for each item of `types`.
+    transactions: Arc<[BTreeSet<String>]>,
     state: Arc<Mutex<State>>,
     outputs: Arc<Outputs>,
     /// Held while a message from the test is handled, including all calls that it causes.
@@ -182,6 +192,10 @@ impl TestGrid {
             limits: BTreeMap::new(),
         };
         Ok(Self {
+            transactions: types
+                .iter()
+                .map(|one| Declarations::transactions(&one.name, &one.descriptors))
+                .collect(),
             types: types.into(),
             host: Arc::new(host),
             state: Arc::new(Mutex::new(state)),
@@ -365,9 +379,28 @@ impl TestGrid {
         message_id: MessageId,
         target: Target,
         origin: Origin,
-        mut chain: Vec<AgentRef>,
+        chain: Vec<AgentRef>,
         resumptions: u64,
     ) -> Result<(Bytes, Option<Box<Suspension>>), CallError> {
+        let position = self.types.iter().position(|known| known.name == target.agent.agent_type());
+        if position.is_some_and(|position| self.transactions[position].contains(&target.method))
+            && !chain.contains(&target.agent)
+        {
+            return Ok((Box::pin(self.run_transaction(message_id, target, origin, chain)).await?, None));
+        }
+        let ended = self.run_handler(message_id, target, origin, chain, resumptions, None).await?;
+        self.state().commit(ended)
+    }
+
+    async fn run_handler(
+        &self,
+        message_id: MessageId,
+        target: Target,
+        origin: Origin,
+        mut chain: Vec<AgentRef>,
+        resumptions: u64,
+        transaction: Option<&Arc<Transaction>>,
+    ) -> Result<EndedTurn, CallError> {
         let Target { agent, method, request } = target;
         let is_inner = chain.contains(&agent) && self.lets_in(agent.agent_type());
         check_chain(&chain, &agent, is_inner)?;
@@ -378,9 +411,10 @@ impl TestGrid {
             self.wait_until_free(&agent).await;
         }
         self.state().schedules.begin_turn(message_id).map_err(CallError::Grid)?;
+        let changed = transaction.and_then(|transaction| transaction.rows_of(&agent));
         let (now_ms, seed, rows) = {
             let state = self.state();
-            let rows = state.agents.get(&agent).cloned().unwrap_or_default();
+            let rows = changed.or_else(|| state.agents.get(&agent).cloned()).unwrap_or_default();
             (state.now_ms, state.seed ^ low_half(message_id) ^ resumptions, rows)
         };
         let turn = Turn {
@@ -403,6 +437,7 @@ impl TestGrid {
             origin: origin.clone(),
             chain,
             is_inner,
+            transaction: transaction.cloned(),
             one_call: Default::default(),
             resets: Arc::default(),
             is_busy: Default::default(),
@@ -414,10 +449,8 @@ impl TestGrid {
         let output = self.host.run(turn, view).await;
         drop(held);
         let output = output.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
-        let mut state = self.state();
-        let committed = state.commit(agent.clone(), message_id, &origin, now_ms, output)?;
-        resets.lock().drain(..).for_each(|reset| state.waits.keep(&agent, message_id, reset));
-        Ok(committed)
+        let resets = std::mem::take(&mut *resets.lock());
+        Ok(EndedTurn { agent, message_id, origin, now_ms, output, resets })
     }
 
     fn lets_in(&self, agent_type: &str) -> bool {
@@ -438,15 +471,9 @@ impl TestGrid {
 }
 
 impl State {
-    /// Applies the effects of a turn, all or none of them. `now_ms` is the turn's time.
-    fn commit(
-        &mut self,
-        agent: AgentRef,
-        message_id: MessageId,
-        origin: &Origin,
-        now_ms: u64,
-        output: TurnOutput,
-    ) -> Result<(Bytes, Option<Box<Suspension>>), CallError> {
+    /// Applies the effects of a turn, all or none of them.
+    fn commit(&mut self, turn: EndedTurn) -> Result<(Bytes, Option<Box<Suspension>>), CallError> {
+        let EndedTurn { agent, message_id, origin, now_ms, output, resets } = turn;
         let response = output.reply.map_err(CallError::Agent)?;
         let outer = self.seen.get(&agent).cloned();
         if let Some(outer) = &outer
@@ -460,12 +487,13 @@ impl State {
             return Err(CallError::grid(Reason::ReentrantConflict, text));
         }
         let records = self.topics.records_of_turn(&agent, output.records).map_err(CallError::Grid)?;
-        let changed = self.schedules.change(&agent, output.schedules, origin, now_ms);
+        let changed = self.schedules.change(&agent, output.schedules, &origin, now_ms);
         changed.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
         for record in records {
             self.append(record, now_ms);
         }
         self.waits.wake(&agent, &completed_names(&output.writes));
+        resets.into_iter().for_each(|reset| self.waits.keep(&agent, message_id, reset));
         if !output.writes.is_empty() {
             self.expiry.note_change(&agent, self.now_ms);
         }

@@ -52,6 +52,14 @@ macro_rules! implement {
                 run_script(ctx, script).await
             }
 
+            async fn transact(&self, ctx: &mut Context, script: Script) -> Result<Report, AgentError> {
+                run_script(ctx, script).await
+            }
+
+            async fn snapshot(&self, ctx: &mut Context, script: Script) -> Result<Report, AgentError> {
+                run_script(ctx, script).await
+            }
+
             async fn store(&self, ctx: &mut Context, request: StoreRequest) -> Result<(), AgentError> {
                 ctx.entity("sample").set_value(&StoredSample::of(request.sample.unwrap_or_default())).await
             }

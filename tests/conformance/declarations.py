@@ -109,6 +109,24 @@ class HoldingA(afdg.Agent):
     ) -> Report:
         raise NotImplementedError
 
+    @afdg.method(name="Transact", transaction=True)
+    async def transact(
+        self,
+        *,
+        #: A JSON list of steps.
+        steps: str = "",
+    ) -> Report:
+        raise NotImplementedError
+
+    @afdg.method(name="Snapshot", read_only=True, transaction=True)
+    async def snapshot(
+        self,
+        *,
+        #: A JSON list of steps.
+        steps: str = "",
+    ) -> Report:
+        raise NotImplementedError
+
     @afdg.method(name="Store")
     async def store(self, *, sample: Sample | None = None) -> None:
         raise NotImplementedError
@@ -173,6 +191,24 @@ class HoldingB(afdg.Agent):
     ) -> Report:
         raise NotImplementedError
 
+    @afdg.method(name="Transact", transaction=True)
+    async def transact(
+        self,
+        *,
+        #: A JSON list of steps.
+        steps: str = "",
+    ) -> Report:
+        raise NotImplementedError
+
+    @afdg.method(name="Snapshot", read_only=True, transaction=True)
+    async def snapshot(
+        self,
+        *,
+        #: A JSON list of steps.
+        steps: str = "",
+    ) -> Report:
+        raise NotImplementedError
+
     @afdg.method(name="Store")
     async def store(self, *, sample: Sample | None = None) -> None:
         raise NotImplementedError
@@ -230,6 +266,24 @@ class HoldingC(afdg.Agent):
 
     @afdg.method(name="Read", read_only=True)
     async def read(
+        self,
+        *,
+        #: A JSON list of steps.
+        steps: str = "",
+    ) -> Report:
+        raise NotImplementedError
+
+    @afdg.method(name="Transact", transaction=True)
+    async def transact(
+        self,
+        *,
+        #: A JSON list of steps.
+        steps: str = "",
+    ) -> Report:
+        raise NotImplementedError
+
+    @afdg.method(name="Snapshot", read_only=True, transaction=True)
+    async def snapshot(
         self,
         *,
         #: A JSON list of steps.

@@ -90,6 +90,25 @@ export const HoldingA = agent("conformance.v1.HoldingA", {
     response: Report,
     readOnly: true,
   },
+  transact: {
+    name: "Transact",
+    request: z.object({
+      /** A JSON list of steps. */
+      steps: z.string().default(""),
+    }),
+    response: Report,
+    transaction: true,
+  },
+  snapshot: {
+    name: "Snapshot",
+    request: z.object({
+      /** A JSON list of steps. */
+      steps: z.string().default(""),
+    }),
+    response: Report,
+    readOnly: true,
+    transaction: true,
+  },
   store: {
     name: "Store",
     request: z.object({
@@ -158,6 +177,25 @@ export const HoldingB = agent("conformance.v1.HoldingB", {
     response: Report,
     readOnly: true,
   },
+  transact: {
+    name: "Transact",
+    request: z.object({
+      /** A JSON list of steps. */
+      steps: z.string().default(""),
+    }),
+    response: Report,
+    transaction: true,
+  },
+  snapshot: {
+    name: "Snapshot",
+    request: z.object({
+      /** A JSON list of steps. */
+      steps: z.string().default(""),
+    }),
+    response: Report,
+    readOnly: true,
+    transaction: true,
+  },
   store: {
     name: "Store",
     request: z.object({
@@ -225,6 +263,25 @@ export const HoldingC = agent("conformance.v1.HoldingC", {
     }),
     response: Report,
     readOnly: true,
+  },
+  transact: {
+    name: "Transact",
+    request: z.object({
+      /** A JSON list of steps. */
+      steps: z.string().default(""),
+    }),
+    response: Report,
+    transaction: true,
+  },
+  snapshot: {
+    name: "Snapshot",
+    request: z.object({
+      /** A JSON list of steps. */
+      steps: z.string().default(""),
+    }),
+    response: Report,
+    readOnly: true,
+    transaction: true,
   },
   store: {
     name: "Store",

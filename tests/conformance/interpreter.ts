@@ -24,7 +24,7 @@ const TYPES = { ...declarations };
 type Json = z.infer<ReturnType<typeof z.json>>;
 type Step = [name: string, ...parameters: unknown[]];
 type Receiver = [type: "HoldingA", key: string];
-type Target = [...Receiver, method: "Run" | "Read", steps: string];
+type Target = [...Receiver, method: "Run" | "Read" | "Transact" | "Snapshot", steps: string];
 type Missed = "once" | "all" | "skip";
 
 interface Plan {
@@ -263,7 +263,8 @@ function at([type, key]: Receiver) {
 }
 
 function callOf([type, key, method, steps]: Target) {
-  return at([type, key])[method === "Run" ? "run" : "read"]({ steps });
+  const names = { Run: "run", Read: "read", Transact: "transact", Snapshot: "snapshot" } as const;
+  return at([type, key])[names[method]]({ steps });
 }
 
 function eventOf(event: number | string): z.infer<typeof Event> {

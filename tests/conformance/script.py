@@ -55,6 +55,14 @@ class Holding(Scripted):
     async def read(self, steps: str) -> Report:
         return await Interpreter(self).report(steps)
 
+    @afdg.method(transaction=True)
+    async def transact(self, steps: str) -> Report:
+        return await Interpreter(self).report(steps)
+
+    @afdg.method(read_only=True, transaction=True)
+    async def snapshot(self, steps: str) -> Report:
+        return await Interpreter(self).report(steps)
+
     @afdg.method
     async def store(self, sample: Sample) -> None:
         self.sample.set(sample)

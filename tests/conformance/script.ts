@@ -23,6 +23,8 @@ function textOf(bytes: Uint8Array | null | undefined): string | null {
 export const holding = agent(`conformance.v1.Holding${letter}`, {
   run,
   read: { ...run, readOnly: true },
+  transact: { ...run, transaction: true },
+  snapshot: { ...run, readOnly: true, transaction: true },
   store: { request: z.object({ sample: Sample }) },
   load: { response: Sample, readOnly: true },
   watch: { request: z.object({ mode: z.string() }), response: Line, stream: true },
@@ -33,6 +35,8 @@ export const holding = agent(`conformance.v1.Holding${letter}`, {
   {
     run: runScript,
     read: runScript,
+    transact: runScript,
+    snapshot: runScript,
     async store(ctx, request) {
       ctx.set(sample, request.sample);
     },

@@ -10,6 +10,7 @@
 //! | `sends`, `schedules`, `topics`, `subscriptions` | 3, 5, 6, 8 |
 //! | `limits`, `scatter`, `scatter_load` | 5, 12, 14 |
 //! | `servers`, `changes` | 11, 15 |
+//! | `transactions` | 16 |
 //! | `processes` | 1, 4, 5, 6, 7, 10, 11, 14, 15 |
 //!
 //! The scripts in `region-node/machine/tests` cover guarantees 1 to 7, and `tests/e2e/clients/test_stubs.py` covers 13.

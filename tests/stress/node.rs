@@ -12,6 +12,7 @@ use afdg_tests::{
     alarm::alarm,
     errand::errand,
     hazard::hazard,
+    lists,
     mail::mail_box,
     meter::meter,
     processes::{Options, Place, Server},
@@ -52,7 +53,7 @@ pub async fn run() -> ExitCode {
     let versions = std::env::var(ACCOUNT_VERSIONS).unwrap_or_else(|_| "1".to_owned());
     let accounts = versions.chars().filter_map(|digit| Some(account().with_version(digit.to_digit(10)?)));
     let further = match std::env::var(TOOL) {
-        Ok(name) if name == Tool::Chaos.name() => vec![meter(), errand()],
+        Ok(name) if name == Tool::Chaos.name() => vec![meter(), errand(), lists::left(), lists::right()],
         Ok(name) if name == Tool::Soak.name() => vec![feed::counter(), errand(), mail_box(), alarm()],
         _ => Vec::new(),
     };

@@ -120,3 +120,9 @@ impl FileResolver for Shipped {
         }
     }
 }
+
+/// Returns `true` if the method has the option `(afdg.transaction)`.
+pub fn is_transaction(method: &prost_reflect::MethodDescriptor) -> bool {
+    let option = method.parent_pool().get_extension_by_name("afdg.transaction");
+    option.is_some_and(|option| method.options().get_extension(&option).as_bool() == Some(true))
+}

@@ -245,7 +245,7 @@ impl Context {
                 waits.iter().map(|wait| blocked_name(wait)).collect::<Option<Vec<_>>>().as_deref()
         {
             view.report_hopeless();
-            return Err(blocked_failure(name));
+            return Err(blocked_failure(name, &**view));
         }
         // Sleeps count only with their deadline, and there may be thousands.
         let waits: Vec<_> = waits.into_iter().filter(|wait| !wait.promises.is_empty()).cloned().collect();

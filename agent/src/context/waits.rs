@@ -2,7 +2,7 @@
 
 use super::{Context, Ended, named_promises::read_named, signals::first_value, steps::dropped};
 use crate::{
-    host::{AwaitedPromise, FirstWait, PromiseWait, TurnFailure, WaitState},
+    host::{AwaitedPromise, FirstWait, PromiseWait, TurnFailure, TurnView, WaitState},
     promise::{Awaitable, Branch, Source, TypedPromise},
 };
 use afdg_types::{
@@ -255,7 +255,8 @@ impl Context {
         let promises = self.read_promises(sources, is_resumed, &BTreeMap::new()).await;
         wait.promises = self.end_step(promises)?;
         if let Some(name) = blocked_name(wait) {
-            return Err(self.fail_hopeless(blocked_failure(name)));
+            let failure = blocked_failure(name, &**self.store.view());
+            return Err(self.fail_hopeless(failure));
         }
         let view = self.begin_step(dropped_wait())?;
         let state = self.outside(true, view.wait_for_first(wait)).await;
@@ -308,7 +309,10 @@ pub(super) fn blocked_name(wait: &FirstWait) -> Option<&str> {
     })
 }
 
-pub(super) fn blocked_failure(name: &str) -> TurnFailure {
+pub(super) fn blocked_failure(name: &str, view: &dyn TurnView) -> TurnFailure {
+    if view.is_in_transaction() {
+        return TurnFailure::Step(afdg_types::transactions::NO_STEPS.to_owned());
+    }
     TurnFailure::Step(format!(
         "the handler waits for the named promise '{name}' while it holds its agent, so no other handler can complete it; \
          give the type the option release_while_waiting"

@@ -176,6 +176,10 @@ impl TurnView for Journal {
         self.live().set_queued(is_queued);
     }
 
+    fn is_in_transaction(&self) -> bool {
+        self.live().is_in_transaction()
+    }
+
     fn report_hopeless(&self) {
         // Some version of the handler has passed the replayed part, and that version may continue the message.
         if !self.is_replaying() {

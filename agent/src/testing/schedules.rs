@@ -9,7 +9,7 @@ use crate::{
 use afdg_types::{AgentRef, GridError, MessageId, Missed, Origin, Reason, When, limits::AGENT_SCHEDULES_MAX};
 use std::collections::BTreeMap;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Schedules {
     standing: BTreeMap<(AgentRef, String), Standing>,
     generations: u64,

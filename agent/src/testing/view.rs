@@ -1,6 +1,6 @@
 //! The [`TurnView`] of a [`TestGrid`].
 
-use super::{AgentRows, TestGrid};
+use super::{AgentRows, TestGrid, transactions::Transaction};
 use crate::{
     call::Target,
     host::{
@@ -14,6 +14,7 @@ use crate::{
 use afdg_types::{
     AgentError, AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows,
     steps::{PromiseId, StepResult},
+    transactions::NO_STEPS,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -57,6 +58,7 @@ pub(super) struct Caller {
     pub chain: Vec<AgentRef>,
     /// This is an inner turn: another turn of the same agent waits for it.
     pub is_inner: bool,
+    pub transaction: Option<Arc<Transaction>>,
     /// Allows one call at a time. All running turns then form a single call chain, so the check for cycles in
     /// that chain detects every deadlock.
     pub one_call: tokio::sync::Mutex<()>,
@@ -73,6 +75,11 @@ impl Drop for Caller {
 }
 
 impl Caller {
+    fn check_step(&self) -> Result<(), TurnFailure> {
+        let refusal = self.is_inner.then_some(INNER_TURN).or(self.transaction.as_ref().map(|_| NO_STEPS));
+        refusal.map_or(Ok(()), |text| Err(TurnFailure::Step(text.to_owned())))
+    }
+
     fn promise(&self, number: u16) -> PromiseId {
         PromiseId { agent: self.agent.clone(), message_id: self.message_id, number }
     }
@@ -125,7 +132,11 @@ impl TurnView for TestView {
         let _one_call = caller.one_call.lock().await;
         let message_id = MessageId::derived(caller.message_id, ordinal);
         let target = Target { agent, method: method.to_owned(), request };
-        Ok(caller.grid.run(message_id, target, caller.origin.clone(), caller.chain.clone()).await?)
+        let (origin, chain) = (caller.origin.clone(), caller.chain.clone());
+        Ok(match &caller.transaction {
+            Some(transaction) => caller.grid.run_part(transaction, message_id, target, origin, chain).await?,
+            None => caller.grid.run(message_id, target, origin, chain).await?,
+        })
     }
 
     async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
@@ -164,6 +175,10 @@ impl TurnView for TestView {
         Some(self.caller.as_ref()?)
     }
 
+    fn is_in_transaction(&self) -> bool {
+        self.caller.as_ref().is_some_and(|caller| caller.transaction.is_some())
+    }
+
     fn outputs(&self) -> Option<AgentOutputs> {
         self.caller.as_ref().map(|caller| caller.grid.outputs.of(RegionId(0), caller.agent.clone()))
     }
@@ -196,14 +211,15 @@ impl WorkflowView for Caller {
     }
 
     async fn record_note(&self, name: &str, value: Bytes) -> Result<Bytes, TurnFailure> {
+        if self.transaction.is_some() {
+            return Ok(value);
+        }
         let notes = &mut self.grid.state().promises.notes;
         Ok(notes.entry(self.message_id).or_default().entry(name.to_owned()).or_insert(value).clone())
     }
 
     async fn check_wait(&self, wait: &FirstWait, clock_ms: u64) -> Result<CheckedWait, TurnFailure> {
-        if self.is_inner {
-            return Err(TurnFailure::Step(INNER_TURN.to_owned()));
-        }
+        self.check_step()?;
         Ok(self.grid.state().check_wait(&self.agent, self.message_id, wait, clock_ms))
     }
 
@@ -233,7 +249,8 @@ impl WorkflowView for Caller {
 
 impl TestView {
     fn caller_of_step(&self) -> Result<&Caller, TurnFailure> {
-        self.caller().map_err(|error| TurnFailure::Step(error.message))
+        let caller = self.caller().map_err(|error| TurnFailure::Step(error.message))?;
+        caller.check_step().map(|()| caller)
     }
 
     fn caller(&self) -> Result<&Caller, GridError> {

@@ -83,7 +83,8 @@ With -o json, prints one JSON string per line; with --where or --largest, one ob
   afdg agent blocked --type bank.v1.Account --min 5s --limit 10
 
 The regions answer at different times, so some waits may have ended.
-Calls from read-only methods are not shown.")]
+Calls from read-only methods are not shown. An agent that a transaction
+holds waits for the method $transaction of its first agent.")]
     Blocked {
         /// Only agents of this type
         #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]

@@ -157,7 +157,8 @@ pub async fn run(args: BackupArgs, output: &mut Output) -> anyhow::Result<u8> {
 pub(super) fn warn_if_partial(manifest: &Manifest) {
     if manifest.is_partial() {
         tell(format_args!(
-            "warning: the backup is partial. It lacks the agents, messages, records and groups of region {} (slots {})",
+            "warning: the backup is partial. It lacks the agents, messages, records and groups of region {} (slots {}). \
+             Transactions with these agents are split",
             ids(&manifest.missing_regions()),
             manifest.missing_slots()
         ));

@@ -146,7 +146,7 @@ pub async fn export(mut args: ExportArgs) -> anyhow::Result<u8> {
     };
     if exported.messages_omitted > 0 {
         tell(format_args!(
-            "warning: unfinished turns and sends are not exported; these agents have {}",
+            "warning: unfinished turns, sends and transactions are not exported; these agents have {}",
             grouped(exported.messages_omitted)
         ));
     }

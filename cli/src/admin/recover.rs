@@ -23,6 +23,8 @@ const AGENTS: &str = "Agents: calls and sends that the chosen replicas lack are 
 const OTHER_REGIONS: &str = "Other regions: they don't repeat the sends and calls that these regions have lost, and \
     they keep the effects of lost turns. If such a turn runs again with other requests, it ends as a dead letter or a \
     stuck turn with ID_REUSED.";
+const TRANSACTIONS: &str = "Transactions: one that has changed agents with lost data and others can be split. Its \
+    changes then remain for only some of its agents, so check the rules that span them. No agent stays held.";
 const SHIFTS: &str = "Splits and merges: if a chosen replica lacks one, its slots return to the newest copy that any \
     node has. If there is none, the region serves nothing, and 'afdg status' names the slots.";
 const OFFSETS_SKIPPED: &str = "New records get much higher offsets than the lost ones. So consumers and groups skip \
@@ -142,6 +144,7 @@ async fn accept_lost_slots(
         format_args!("repair the slots"),
     )?;
     planned.changes.iter().try_for_each(|change| output.prose(change))?;
+    output.prose(TRANSACTIONS)?;
     if request.dry_run {
         return Ok(());
     }
@@ -227,8 +230,15 @@ fn print_loss(plans: &[Plan], nodes: &[Node], output: &mut Output) -> anyhow::Re
     );
     let topics = describe_topics(plans);
     let emptied = plans.iter().flat_map(|plan| &plan.known.changes).map(String::as_str);
-    for paragraph in emptied.chain([entries.as_str(), AGENTS, OTHER_REGIONS, SHIFTS, topics.as_str(), GROUPS])
-    {
+    for paragraph in emptied.chain([
+        entries.as_str(),
+        AGENTS,
+        OTHER_REGIONS,
+        TRANSACTIONS,
+        SHIFTS,
+        topics.as_str(),
+        GROUPS,
+    ]) {
         output.line("")?;
         output.prose(paragraph)?;
     }

@@ -18,6 +18,7 @@ mod recorder;
 mod streams;
 mod subscriptions;
 mod topics;
+mod transfers;
 mod unary;
 mod workers;
 mod workload;
@@ -70,6 +71,7 @@ Examples:
   afdg bench --indexes --processes --agents 100000
   afdg bench --http --processes --workload read
   afdg bench --streams --processes
+  afdg bench --transfers
   afdg bench --worker counter.py --worker counter.ts
   afdg bench --endpoint http://127.0.0.1:7400 --server-pid 4711 -o json")]
 #[command(mut_arg("worker", |flag| flag.conflicts_with_all(workers::CONFLICTS)))]
@@ -153,6 +155,14 @@ pub struct BenchArgs {
         conflicts_with_all = ["topics", "subscriptions", "indexes", "http"],
     )]
     streams: bool,
+    /// Measure transfers between accounts instead, with and without transactions. Implies --processes [default: pipe, 64 in
+    /// flight]
+    #[arg(
+        long,
+        conflicts_with_all = ["endpoint", "workload", "calibrate", "baseline"],
+        conflicts_with_all = ["topics", "subscriptions", "indexes", "http", "streams"],
+    )]
+    transfers: bool,
     #[command(flatten)]
     files: WorkerFiles,
     /// Run the echo server
@@ -210,7 +220,12 @@ struct Plan {
 
 impl BenchArgs {
     fn has_processes(&self) -> bool {
-        self.processes || self.baseline.is_some() || self.http || self.streams || self.files.has_files()
+        self.processes
+            || self.baseline.is_some()
+            || self.http
+            || self.streams
+            || self.transfers
+            || self.files.has_files()
     }
 
     fn size(&self) -> Size {
@@ -225,6 +240,9 @@ impl BenchArgs {
         }
         if self.http && self.workload.is_some() && !is_update_or_read {
             return usage("--http measures only --workload update or read".to_owned());
+        }
+        if self.transfers && self.agents < transfers::ACCOUNTS_MIN {
+            return usage(format!("--transfers needs --agents {} or more", transfers::ACCOUNTS_MIN));
         }
         if self.streams {
             streams::check_open_files(self)?;
@@ -305,6 +323,9 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
         if args.streams {
             return Box::pin(streams::run(&args, &grid, output)).await.map(|()| Vec::new());
+        }
+        if args.transfers {
+            return Box::pin(transfers::run(&args, &grid, output)).await.map(|()| Vec::new());
         }
         run_all(&args, plans, (&grid, size), &mut runs, output).await
     };

@@ -23,7 +23,7 @@ use serde::Serialize;
 use std::{ffi::OsString, path::absolute};
 
 /// The arguments that select another measurement or another grid.
-pub const CONFLICTS: [&str; 9] = [
+pub const CONFLICTS: [&str; 10] = [
     "endpoint",
     "workload",
     "calibrate",
@@ -32,6 +32,7 @@ pub const CONFLICTS: [&str; 9] = [
     "subscriptions",
     "indexes",
     "http",
+    "transfers",
     "streams",
 ];
 const IN_FLIGHT_DEFAULT: usize = 64;

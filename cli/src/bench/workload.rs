@@ -1,6 +1,6 @@
 //! Workloads: which method is called, and on which agents.
 
-use super::etcd;
+use super::{etcd, transfers::Pairs};
 use crate::{
     client::{CallFailure, Client, Pipe},
     random::SplitMix,
@@ -42,6 +42,12 @@ pub enum WorkloadKind {
     /// Deposit and publish an event. Only for `--topics`
     #[value(skip)]
     DepositAndPublish,
+    /// Transfer between accounts. Only for `--transfers`
+    #[value(skip)]
+    Transfer,
+    /// The same as a transaction. Only for `--transfers`
+    #[value(skip)]
+    Transaction,
 }
 
 impl WorkloadKind {
@@ -55,6 +61,8 @@ impl WorkloadKind {
             Self::Append => "append",
             Self::Deposit => "deposit",
             Self::DepositAndPublish => "publish",
+            Self::Transfer => "transfer",
+            Self::Transaction => "atomic",
         }
     }
 
@@ -67,11 +75,13 @@ impl WorkloadKind {
             Self::Append => ("shop.v1.Customer", "RecordPurchase"),
             Self::Deposit => (ACCOUNT, "Deposit"),
             Self::DepositAndPublish => (ACCOUNT, "DepositAndPublish"),
+            Self::Transfer => (ACCOUNT, "Transfer"),
+            Self::Transaction => (ACCOUNT, "TransferAtomically"),
         }
     }
 }
 
-const ACCOUNT: &str = "bank.v1.Account";
+pub const ACCOUNT: &str = "bank.v1.Account";
 pub const COUNTER: &str = "counter.v1.Counter";
 
 /// The calls of a workload, each to an agent chosen at random.
@@ -84,16 +94,29 @@ pub struct Targets {
     is_etcd: bool,
     /// Replaces the workload's agent type.
     agent_type: Option<Arc<str>>,
+    pairs: Pairs,
 }
 
 impl Targets {
     pub fn of(workload: WorkloadKind, agents: u64, seed: u64) -> Self {
-        Self { workload, agents, random: SplitMix::new(seed), is_etcd: false, agent_type: None }
+        Self {
+            workload,
+            agents,
+            random: SplitMix::new(seed),
+            is_etcd: false,
+            agent_type: None,
+            pairs: Pairs::Any,
+        }
     }
 
     /// Returns the same targets in a type whose requests have the same encoding.
     pub fn in_type(self, agent_type: &str) -> Self {
         Self { agent_type: Some(agent_type.into()), ..self }
+    }
+
+    /// Returns transfers between other pairs of accounts.
+    pub fn between(self, pairs: Pairs) -> Self {
+        Self { pairs, ..self }
     }
 
     /// Returns the same targets as keys of etcd. Only for unary updates and reads.
@@ -170,6 +193,13 @@ impl Targets {
             WorkloadKind::Deposit | WorkloadKind::DepositAndPublish => {
                 DepositRequest { account: key.clone(), cents: 1 }.encode_to_vec().into()
             }
+            WorkloadKind::Transfer | WorkloadKind::Transaction => {
+                return self.pairs.draw(
+                    self.agents,
+                    self.workload == WorkloadKind::Transaction,
+                    &mut self.random,
+                );
+            }
             WorkloadKind::Append => {
                 let date = "20260131".to_owned();
                 RecordPurchaseRequest { customer: key.clone(), date, amount_cents: 1 }.encode_to_vec().into()
@@ -199,20 +229,29 @@ fn add_many(fanout: &str, agents: u64, random: &mut SplitMix) -> Bytes {
 
 /// Adds to every counter of a type once, so that all of them exist.
 pub async fn fill(client: &Client, agent_type: &str, agents: u64) -> anyhow::Result<()> {
+    call_each(client, (agent_type, "Add"), (0..agents).map(key), |key| add(key, 1)).await
+}
+
+/// Calls a method once for each key, to create the agents.
+pub async fn call_each(
+    client: &Client,
+    (agent_type, method): (&str, &str),
+    keys: impl Iterator<Item = String>,
+    request_of: impl Fn(&str) -> Bytes,
+) -> anyhow::Result<()> {
     let pipe = Pipe::new(client);
-    let calls = (0..agents).map(|number| {
-        let key = key(number);
+    let calls = keys.map(|key| {
         let call = CallRequest {
             agent: format!("{agent_type}/{key}"),
-            method: "Add".to_owned(),
-            request: add(&key, 1),
+            method: method.to_owned(),
+            request: request_of(&key),
             ..Default::default()
         };
         let pipe = pipe.clone();
         async move { pipe.call(call).await.map(drop).map_err(CallFailure::of_call_error) }
     });
     let filled = futures::stream::iter(calls).buffer_unordered(FILL_IN_FLIGHT).try_collect::<()>().await;
-    filled.context("can't create the counters")
+    filled.context("can't create the agents")
 }
 
 #[cfg(test)]

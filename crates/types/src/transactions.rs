@@ -14,6 +14,9 @@ const VERSION: u8 = 1;
 pub const NO_STEPS: &str = "a transaction can't use actions, promises or waits, because it may run several times and \
                             holds its agents. Let a workflow call the transaction, or let the transaction send to one";
 
+/// Operators see a held agent as one that waits for this method of the root.
+pub const VERDICT_METHOD: &str = "$transaction";
+
 /// Metadata key of a [`conflict`]: the reason of the error that a call has met.
 pub const CAUSE: &str = "cause";
 

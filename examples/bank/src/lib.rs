@@ -11,8 +11,8 @@
 
 use afdg_agent::{AgentError, AgentType, Context, async_trait};
 use v1::{
-    AccountAgent, AccountCalls, Balance, DepositRequest, Deposited, GetBalanceRequest, TransferRequest,
-    TransferResponse, WithdrawRequest,
+    AccountAgent, AccountCalls, Balance, DepositRequest, Deposited, GetBalanceRequest, GetTotalRequest,
+    TransferRequest, TransferResponse, WithdrawRequest,
 };
 
 /// The package `bank.v1`: messages, the agent's trait, and callers.
@@ -37,9 +37,7 @@ struct Account;
 impl AccountAgent for Account {
     async fn deposit(&self, ctx: &mut Context, request: DepositRequest) -> Result<Balance, AgentError> {
         check_positive(request.cents)?;
-        let cents = balance(ctx).await?.checked_add(request.cents).ok_or_else(|| {
-            AgentError::refused("BALANCE_OVERFLOW", "the balance would not fit 64 bits of cents")
-        })?;
+        let cents = add(balance(ctx).await?, request.cents)?;
         ctx.entity(BALANCE).set_value(&cents).await?;
         Ok(Balance { cents })
     }
@@ -76,6 +74,31 @@ impl AccountAgent for Account {
         ctx.publish(DEPOSITS_TOPIC, &Deposited { cents, balance_cents: balance.cents })?;
         Ok(balance)
     }
+
+    /// Only the method's option in the `.proto` differs.
+    async fn transfer_atomically(
+        &self,
+        ctx: &mut Context,
+        request: TransferRequest,
+    ) -> Result<TransferResponse, AgentError> {
+        self.transfer(ctx, request).await
+    }
+
+    async fn get_total(&self, ctx: &mut Context, request: GetTotalRequest) -> Result<Balance, AgentError> {
+        let calls =
+            request.others.iter().map(|key| AccountCalls::get_balance(key, GetBalanceRequest::default()));
+        let mut cents = balance(ctx).await?;
+        for other in ctx.call_all(calls.collect()).await {
+            cents = add(cents, other?.cents)?;
+        }
+        Ok(Balance { cents })
+    }
+}
+
+fn add(cents: i64, more: i64) -> Result<i64, AgentError> {
+    cents
+        .checked_add(more)
+        .ok_or_else(|| AgentError::refused("BALANCE_OVERFLOW", "the balance would not fit 64 bits of cents"))
 }
 
 async fn balance(ctx: &mut Context) -> Result<i64, AgentError> {

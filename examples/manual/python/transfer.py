@@ -1,3 +1,5 @@
+import asyncio
+
 import afdg
 
 
@@ -11,25 +13,27 @@ class Account(afdg.Agent):
             raise afdg.Refused("NOT_OPENED", "the account exists, or the amount is negative", final=True)
         self.balance.set(cents)
 
-    @afdg.method
+    @afdg.method(transaction=True)
     async def transfer(self, to: str, cents: int) -> int:
         balance = await self.get()
         if not 0 < cents <= balance:
             raise afdg.Refused("BAD_AMOUNT", f"the amount must be from 1 to {balance}", final=True)
-        # One commit has the debit and the send.
         self.balance.set(balance - cents)
-        self.ctx.send(Account.at(to).receive(self.ctx.key, cents))
+        await self.ctx.call(Account.at(to).receive(cents))
         return balance - cents
 
     @afdg.method
-    async def receive(self, sender: str, cents: int) -> None:
+    async def receive(self, cents: int) -> None:
         balance = await self.balance.get()
         if balance is None:
-            # A refusal would not return the money.
-            self.ctx.send(Account.at(sender).receive(self.ctx.key, cents))
-        else:
-            self.balance.set(balance + cents)
+            raise afdg.Refused("NO_ACCOUNT", "the receiver has no account", final=True)
+        self.balance.set(balance + cents)
 
     @afdg.method(read_only=True)
     async def get(self) -> int:
         return await self.balance.get() or 0
+
+    @afdg.method(read_only=True, transaction=True)
+    async def get_total(self, others: list[str]) -> int:
+        balances = await asyncio.gather(*(self.ctx.call(Account.at(key).get()) for key in others))
+        return await self.get() + sum(balances)

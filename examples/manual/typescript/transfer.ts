@@ -6,9 +6,15 @@ const balance = value("balance", z.int()); // `undefined` until the account is o
 
 export const Account = agent("transfer.v1.Account", {
   open: { request: z.object({ cents: z.int() }) },
-  transfer: { request: z.object({ to: z.string(), cents: z.int() }), response: Balance },
-  receive: { request: z.object({ sender: z.string(), cents: z.int() }) },
+  transfer: { request: z.object({ to: z.string(), cents: z.int() }), response: Balance, transaction: true },
+  receive: { request: z.object({ cents: z.int() }) },
   get: { response: Balance, readOnly: true },
+  getTotal: {
+    request: z.object({ others: z.array(z.string()) }),
+    response: Balance,
+    readOnly: true,
+    transaction: true,
+  },
 });
 
 export default Account.implement([balance], {
@@ -23,16 +29,18 @@ export default Account.implement([balance], {
     if (cents < 1 || cents > before) {
       throw new Refused("BAD_AMOUNT", `the amount must be from 1 to ${before}`, { final: true });
     }
-    // One commit has the debit and the send.
     ctx.set(balance, before - cents);
-    ctx.send(Account.at(to).receive({ sender: ctx.key, cents }));
+    await ctx.call(Account.at(to).receive({ cents }));
     return { value: before - cents };
   },
-  async receive(ctx, { sender, cents }) {
+  async receive(ctx, { cents }) {
     const before = await ctx.get(balance);
-    // A refusal would not return the money.
-    if (before === undefined) ctx.send(Account.at(sender).receive({ sender: ctx.key, cents }));
-    else ctx.set(balance, before + cents);
+    if (before === undefined) throw new Refused("NO_ACCOUNT", "the receiver has no account", { final: true });
+    ctx.set(balance, before + cents);
   },
   get: async (ctx) => ({ value: (await ctx.get(balance)) ?? 0 }),
+  async getTotal(ctx, { others }) {
+    const balances = await Promise.all(others.map((key) => ctx.call(Account.at(key).get())));
+    return { value: balances.reduce((sum, other) => sum + other.value, (await ctx.get(balance)) ?? 0) };
+  },
 });

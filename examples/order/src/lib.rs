@@ -1,6 +1,10 @@
 //! Example agents: an order, and the products, account and inbox that it works with.
 //!
-//! The example shows a workflow across many agents that is completed even if servers fail in the meantime:
+//! `buy` in `order.rs` is the short way: a transaction that reserves the stock and charges the account, or does neither.
+//! It suits an order that is paid at once.
+//!
+//! An order that waits for its payment can't hold its agents for so long. The rest of the example shows a workflow
+//! across many agents that is completed even if servers fail in the meantime:
 //!
 //! | step | method | code |
 //! | --- | --- | --- |
@@ -19,7 +23,7 @@
 //! - A handler that runs again makes the same calls with the same ids, and gets the same answers.
 //! - Everything that a turn stores and sends is committed together.
 //!
-//! If you copy this example, follow three rules:
+//! If you copy this workflow, follow three rules, none of which applies to a transaction:
 //!
 //! 1. **After calling other agents, end with `Ok`.** A handler that returns `Err` discards its own changes
 //!    and sends, but the agents that it has called keep their changes. So a sold-out product is not an error

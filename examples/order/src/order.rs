@@ -4,6 +4,7 @@
 //! Place ── all reserved ──► AWAITING_PAYMENT ── Pay ──► charged ──► PAID      (sell, confirm)
 //!   │           └─ pay_at_once ──────────────────────────┘ └──► DECLINED     (release)
 //!   └── a product refused ──► REJECTED (release)       timer ──► EXPIRED     (release)
+//! Buy ──► PAID, or nothing has happened
 //! ```
 //!
 //! An order handles one message at a time, so a payment and the timer never run concurrently. The first one
@@ -85,15 +86,8 @@ impl OrderAgent for Order {
     async fn place(&self, ctx: &mut Context, request: PlaceRequest) -> Result<OrderState, AgentError> {
         // Validate the request before calling any other agent. At this point, an error has no side effects.
         let (mut record, pay_at_once, wait) = checked(ctx, request)?;
-        if stored(ctx).await?.is_some() {
-            return Err(AgentError::refused("ORDER_PLACED", "the order already exists"));
-        }
-        let reserve = |line: &Line| {
-            let (order, units) = (ctx.key().to_owned(), line.units);
-            ProductCalls::reserve(&line.product, ReserveRequest { order, units, ..Default::default() })
-        };
-        let calls = record.lines.iter().map(reserve).collect();
-        let answers = ctx.call_all(calls).await;
+        check_new(ctx).await?;
+        let answers = reserve(ctx, &record.lines).await;
 
         // Lines whose units are reserved, or may be.
         let (mut reserved, mut refusal) = (Vec::new(), None);
@@ -157,27 +151,64 @@ impl OrderAgent for Order {
     async fn get_order(&self, ctx: &mut Context, _: GetOrderRequest) -> Result<OrderState, AgentError> {
         Ok(known(ctx).await?.shown(ctx))
     }
+
+    /// A transaction needs no compensation: each `?` undoes the reservations and the charge.
+    async fn buy(&self, ctx: &mut Context, request: PlaceRequest) -> Result<OrderState, AgentError> {
+        let (mut record, ..) = checked(ctx, request)?;
+        check_new(ctx).await?;
+        for reservation in reserve(ctx, &record.lines).await {
+            record.total_cents += reservation?.cents;
+        }
+        charge(ctx, &record).await?;
+        complete_sale(ctx, &mut record)?;
+        store(ctx, &record).await
+    }
+}
+
+async fn check_new(ctx: &mut Context) -> Result<(), AgentError> {
+    match stored(ctx).await? {
+        Some(_) => Err(AgentError::refused("ORDER_PLACED", "the order already exists")),
+        None => Ok(()),
+    }
+}
+
+/// Reserves all lines in parallel.
+async fn reserve(ctx: &mut Context, lines: &[Line]) -> Vec<Result<v1::Reservation, CallError>> {
+    let call = |line: &Line| {
+        let (order, units) = (ctx.key().to_owned(), line.units);
+        ProductCalls::reserve(&line.product, ReserveRequest { order, units, ..Default::default() })
+    };
+    let calls = lines.iter().map(call).collect();
+    ctx.call_all(calls).await
+}
+
+async fn charge(ctx: &mut Context, record: &Record) -> Result<v1::Balance, CallError> {
+    let request =
+        ChargeRequest { order: ctx.key().to_owned(), cents: record.total_cents, ..Default::default() };
+    ctx.call(AccountCalls::charge(&record.account, request)).await
+}
+
+/// Marks a charged order as paid, and tells its products and its customer.
+fn complete_sale(ctx: &mut Context, record: &mut Record) -> Result<(), AgentError> {
+    let order = ctx.key().to_owned();
+    record.status = Status::Paid;
+    for line in &record.lines {
+        let sell = SellRequest { order: order.clone(), ..Default::default() };
+        ctx.send(ProductCalls::sell(&line.product, sell))?;
+    }
+    let confirmation = Confirmation { order, total_cents: record.total_cents, ..Default::default() };
+    ctx.send(InboxCalls::receive(&record.customer, confirmation))?;
+    Ok(())
 }
 
 /// Charges the account and sends the messages that follow from the result. They are committed together with
 /// the order's new state, so no agent learns of a payment that the order has not stored.
 async fn take_payment(ctx: &mut Context, record: &mut Record) -> Result<(), AgentError> {
-    let (order, cents) = (ctx.key().to_owned(), record.total_cents);
-    let charge = ChargeRequest { order: order.clone(), cents, ..Default::default() };
-    match ctx.call(AccountCalls::charge(&record.account, charge)).await {
-        Ok(_) => {
-            record.status = Status::Paid;
-            for line in &record.lines {
-                let sell = SellRequest { order: order.clone(), ..Default::default() };
-                ctx.send(ProductCalls::sell(&line.product, sell))?;
-            }
-            let confirmation = Confirmation { order, total_cents: cents, ..Default::default() };
-            ctx.send(InboxCalls::receive(&record.customer, confirmation))?;
-            Ok(())
-        }
+    match charge(ctx, record).await {
+        Ok(_) => complete_sale(ctx, record),
         Err(error) => {
             if may_have_happened(&error) {
-                let refund = RefundRequest { order, ..Default::default() };
+                let refund = RefundRequest { order: ctx.key().to_owned(), ..Default::default() };
                 ctx.send(AccountCalls::refund(&record.account, refund))?;
             }
             let lines = record.lines.clone();

@@ -105,6 +105,26 @@ async fn an_order_that_is_paid_at_once_sells_charges_and_confirms() {
 }
 
 #[tokio::test]
+async fn buying_changes_all_agents_or_none() {
+    let grid = open().await;
+    let buy = |lines| grid.call(OrderCalls::buy("o1", request(lines)));
+    assert_eq!(refusal(buy(&[("pen", 4), ("ink", 6)]).await).reason, "STOCK_SHORT");
+    nothing_has_happened(&grid).await;
+    grid.call(restock("ink", 0, 900)).await.unwrap();
+    assert_eq!(refusal(buy(&[("pen", 4), ("ink", 5)]).await).reason, "FUNDS_SHORT");
+    nothing_has_happened(&grid).await;
+
+    let bought = buy(&[("pen", 4), ("ink", 2)]).await.unwrap();
+    assert_eq!((bought.status(), bought.total_cents), (Status::Paid, 2_400));
+    assert_eq!((stock(&grid, "pen").await, stock(&grid, "ink").await), ((6, 0, 4), (3, 0, 2)));
+    assert_eq!(
+        (money(&grid).await, confirmed(&grid).await),
+        ((2_600, 2_400), vec![("o1".to_owned(), 2_400)])
+    );
+    assert_eq!(refusal(buy(&[("pen", 1)]).await).reason, "ORDER_PLACED");
+}
+
+#[tokio::test]
 async fn an_order_holds_its_units_until_it_is_paid() {
     let grid = open().await;
     let placed = place(&grid, "o1", &[("pen", 4), ("ink", 2)]).await;

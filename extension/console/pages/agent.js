@@ -31,7 +31,7 @@ import {
 } from "../widgets.js";
 import { waitedCalls } from "./waits.js";
 
-const TONES = { running: "good", calling: "warn", waiting: "warn", stuck: "bad" };
+const TONES = { running: "good", calling: "warn", held: "warn", waiting: "warn", stuck: "bad" };
 const ENTITIES_PER_PAGE = 100;
 /** Items of each entity in the list of entities. */
 const ITEMS_MAX = 20;

@@ -67,6 +67,8 @@ function waitedCall({ callee, method, waiting_ms }) {
   const [word, ...name] = method.split(" ");
   const target = OUTSIDE.has(word)
     ? [badge(OUTSIDE.get(word)), h("code", {}, name.join(" "))]
-    : [agentLink(callee), ` ${method}`];
+    : method === "$transaction"
+      ? [badge("transaction"), " of ", agentLink(callee)]
+      : [agentLink(callee), ` ${method}`];
   return h("div", {}, target, muted(` for ${duration(waiting_ms)}`));
 }

@@ -61,6 +61,8 @@ pub(crate) struct Retries {
     age: Age,
     /// Monotonic time of the first attempt.
     pub since: Duration,
+    /// The beginning of the time limit for conflicts.
+    pub counted_since: Duration,
     /// Number of attempts that have ended with a conflict, and the description of the last one.
     pub conflicts: u32,
     pub cause: String,
@@ -185,7 +187,14 @@ impl Message {
             return retries.age;
         }
         let (age, since) = (Age { since_ms: now.wall_ms(), message_id: self.id }, now.elapsed());
-        let retries = Retries { age, since, conflicts: 0, cause: String::new(), not_before: since };
+        let retries = Retries {
+            age,
+            since,
+            counted_since: since,
+            conflicts: 0,
+            cause: String::new(),
+            not_before: since,
+        };
         self.transaction = Some(Box::new(InTransaction::Root(retries)));
         age
     }

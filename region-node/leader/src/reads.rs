@@ -8,7 +8,7 @@ use crate::{
     load::Census,
     overlay::TurnNumber,
 };
-use afdg_types::AgentRef;
+use afdg_types::{AgentRef, MessageId};
 use std::{collections::BTreeMap, time::Duration};
 
 #[derive(Debug)]
@@ -20,6 +20,8 @@ pub(crate) struct Reads<R> {
     /// Confirmed calls that wait for a permit of their type, by number.
     without_permit: BTreeMap<u64, (Box<Arrival<R>>, Held)>,
     last_number: u64,
+    /// Confirmed calls that wait for the effects of transactions, by agent.
+    behind_parts: BTreeMap<AgentRef, Vec<ReadBehindParts<R>>>,
     running: BTreeMap<TurnNumber, RunningRead>,
 }
 
@@ -32,6 +34,14 @@ pub(crate) struct RunningRead {
     pub started: Duration,
     /// Boxed, because the map moves its values.
     pub handled: Box<Handled>,
+    pub _held: Held,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReadBehindParts<R> {
+    pub call: Box<Arrival<R>>,
+    /// The attempts that may have responded before the call began. It need not wait for later ones.
+    pub attempts: Vec<MessageId>,
     pub _held: Held,
 }
 
@@ -50,6 +60,7 @@ impl<R> Reads<R> {
             confirming: None,
             without_permit: BTreeMap::new(),
             last_number: 0,
+            behind_parts: BTreeMap::new(),
             running: BTreeMap::new(),
         }
     }
@@ -83,6 +94,18 @@ impl<R> Reads<R> {
         self.without_permit.remove(&number).map(|(call, _)| call)
     }
 
+    pub fn wait_for_parts(&mut self, read: ReadBehindParts<R>) {
+        self.behind_parts.entry(read.call.agent.clone()).or_default().push(read);
+    }
+
+    pub fn agents_behind_parts(&self) -> Vec<AgentRef> {
+        self.behind_parts.keys().cloned().collect()
+    }
+
+    pub fn take_behind_parts(&mut self, agent: &AgentRef) -> Vec<ReadBehindParts<R>> {
+        self.behind_parts.remove(agent).unwrap_or_default()
+    }
+
     pub fn start(&mut self, number: TurnNumber, read: RunningRead) {
         self.running.insert(number, read);
     }
@@ -102,6 +125,9 @@ impl<R> Reads<R> {
             census.add_message(&call.agent, call.request.len());
             census.add_waiting_turn(&call.agent);
         }
+        for ReadBehindParts { call, .. } in self.behind_parts.values().flatten() {
+            census.add_message(&call.agent, call.request.len());
+        }
         for read in self.running.values() {
             census.add_message(&read.agent, read.bytes);
             census.add_running_turn(&read.agent);
@@ -112,6 +138,12 @@ impl<R> Reads<R> {
     pub fn take_all(&mut self) -> impl Iterator<Item = Read<R>> + use<R> {
         let waiting = std::mem::take(&mut self.waiting).into_iter().chain(self.take_confirmed());
         waiting
+            .chain(
+                std::mem::take(&mut self.behind_parts)
+                    .into_values()
+                    .flatten()
+                    .map(|read| Read::Call(read.call)),
+            )
             .chain(std::mem::take(&mut self.without_permit).into_values().map(|(call, _)| Read::Call(call)))
     }
 }

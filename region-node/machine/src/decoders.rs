@@ -4,17 +4,20 @@
 use crate::{
     CallsMade, Command, Op, RegionMachine, Suspended,
     op::{
-        AcceptRecords, CollectGarbage, CommitTurn, CompactRecords, Content, Counters, Event, FireSchedule,
-        FollowDefinitions, ForgetIds, KeyedEvent, MarkStuck, NewSchedule, Publication, RecordStep,
-        RecordTurn, RemoveChosenTombstones, RemoveTombstones, ReplayRecords, RowChange, SavePositions,
-        ScheduleChange, ShiftStep, SubscribedRecord, SuspendTurn, TrimPartition, Upkeep, WakeMessages,
+        AcceptRecords, CollectGarbage, CommitTransaction, CommitTurn, CompactRecords, Content, Counters,
+        Event, FireSchedule, FollowDefinitions, ForgetDecisions, ForgetIds, KeyedEvent, MarkStuck,
+        NewSchedule, PartEffects, PrepareTurn, Publication, RecordStep, RecordTurn, RemoveChosenTombstones,
+        RemoveTombstones, ReplayRecords, ResolveTurns, RowChange, SavePositions, ScheduleChange, ShiftStep,
+        SubscribedRecord, SuspendTurn, TrimPartition, Upkeep, WakeMessages,
     },
     table::{
         compacted::CompactedRecord,
+        decisions::Decision,
         entities,
         fence::Fence,
         ownership,
         partitions::Rollover,
+        parts::Part,
         positions::Position,
         recorded_turns::{RecordedTurn, Stuck},
         replies::TurnReply,
@@ -31,6 +34,7 @@ use afdg_types::{
     shift::{Ownership, Transfer},
     steps::{Resumed, promise_step},
     topics::PartitionId,
+    transactions::{Age, Attempt, PartId},
     waits::{Awaiting, WAIT_BIT, wait_step},
 };
 use bytes::Bytes;
@@ -164,11 +168,19 @@ pub fn commands() -> Vec<Vec<u8>> {
         Op::RemoveTombstones(RemoveTombstones { partition, until_ms: 6 }),
         Op::RemoveChosenTombstones(RemoveChosenTombstones { partition, offsets: vec![0] }),
     ]);
-    [command, with_origins, with_records, with_compaction, with_definitions, with_wait]
-        .iter()
-        .flat_map(Command::encode)
-        .map(|bytes| bytes.to_vec())
-        .collect()
+    [
+        with_transaction(with_records.clone()),
+        command,
+        with_origins,
+        with_records,
+        with_compaction,
+        with_definitions,
+        with_wait,
+    ]
+    .iter()
+    .flat_map(Command::encode)
+    .map(|bytes| bytes.to_vec())
+    .collect()
 }
 
 /// Suspends and wakes a message, and gives the command's recorded turn a promise with a label and a wait.
@@ -211,6 +223,27 @@ fn with_wait(mut command: Command) -> Command {
         step(promise_step(0), StepState::Labelled { label: "label".to_owned() }),
         step(wait_step(0), StepState::Open { until_ms: Some(9) }),
     ]);
+    command
+}
+
+/// Makes the command's first turn the root of a transaction, and adds the other operations of that.
+fn with_transaction(mut command: Command) -> Command {
+    let turn = command.ops.iter_mut().find_map(Op::turn_mut).cloned();
+    let (Some(turn), Ok(agent)) = (turn, "t.T/other".parse::<AgentRef>()) else { return command };
+    let (id, root) = (turn.message_id, turn.agent.clone());
+    let attempt = Attempt { id, root: root.clone(), age: Age { since_ms: 5, message_id: id } };
+    let parts = vec![PartEffects { changes: turn.changes.clone(), ..PartEffects::none(agent.clone()) }];
+    let decision = Some(Decision { attempt: id, participants: vec![(agent.clone(), vec![PartId(1)])] });
+    command.ops = vec![
+        Op::CommitTransaction(Box::new(CommitTransaction { turn, parts: parts.clone(), decision })),
+        Op::ResolveTurns(ResolveTurns { agent: agent.clone(), stored: 1, parts }),
+        Op::ForgetDecisions(ForgetDecisions { attempts: vec![(root, id)] }),
+        Op::PrepareTurn(PrepareTurn {
+            agent,
+            number: 0,
+            part: Part { attempt, id: PartId(1), effects: None },
+        }),
+    ];
     command
 }
 

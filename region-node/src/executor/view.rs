@@ -412,6 +412,10 @@ impl TurnView for View {
         self.calls.has_notes().then_some(self)
     }
 
+    fn is_in_transaction(&self) -> bool {
+        self.calls.is_in_transaction()
+    }
+
     fn has_list_cursors(&self) -> bool {
         self.calls.has_feature(afdg_types::Feature::ListCursors)
     }

@@ -347,6 +347,7 @@ fn word_of(state: AgentState) -> &'static str {
         AgentState::Running => "running",
         AgentState::Calling => "calling",
         AgentState::Stuck => "stuck",
+        AgentState::Held => "held",
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
 use afdg_proto::pb::internal::{
     CancelMessagesRequest, CancelMessagesResponse, FindMessageRequest, FindMessageResponse, QueuedMessage,
 };
-use afdg_region_leader::{MessageView, OperatorCommand, check_method};
+use afdg_region_leader::{AgentState, MessageView, OperatorCommand, check_method};
 use afdg_region_machine::table::{
     inbox::{self, AcceptedSend},
     recorded_turns,
@@ -108,7 +108,8 @@ fn was_cancelled(handle: &RegionHandle, id: MessageId) -> Result<bool, GridError
 /// Returns the message of the agent's running or stuck turn.
 async fn current(handle: &RegionHandle, agent: &AgentRef) -> Result<Option<MessageView>, GridError> {
     let activity = handle.activity(agent.clone(), 0).await.ok_or_else(not_leader)?;
-    if let Some(turn) = activity.turn {
+    // The turn of a held agent has ended.
+    if let Some(turn) = activity.turn.filter(|_| activity.state != AgentState::Held) {
         return Ok(Some(turn.message));
     }
     let recorded = recorded_turns::get(handle.replica.rows().as_ref(), agent).map_err(unreadable)?;

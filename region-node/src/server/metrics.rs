@@ -37,7 +37,7 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 type Value = fn(&Measures) -> usize;
 
 /// The gauges of each region that this node leads: name, help text and value.
-const OF_REGIONS: [(&str, &str, Value); 11] = [
+const OF_REGIONS: [(&str, &str, Value); 13] = [
     ("afdg_region_dead_letters", "Dead letters, which wait for an operator", |region| region.dead_letters),
     (
         "afdg_region_stuck_turns",
@@ -69,6 +69,33 @@ const OF_REGIONS: [(&str, &str, Value); 11] = [
         |region| region.outbox_messages,
     ),
     ("afdg_region_outbox_bytes", "Size of these sends' requests", |region| region.outbox_bytes),
+    ("afdg_region_held_agents", "Agents that transactions hold: see 'afdg agent blocked'", |region| {
+        region.held_agents
+    }),
+    (
+        "afdg_region_longest_hold_seconds",
+        "Time for which the first of these agents has been held",
+        |region| region.longest_hold.as_secs() as usize,
+    ),
+];
+
+/// The counters of each region that this node leads: name, help text and value.
+const COUNTERS: [(&str, &str, Value); 3] = [
+    (
+        "afdg_region_refused_messages",
+        "Messages that were refused because of a limit, since this replica leads",
+        |region| region.messages_refused,
+    ),
+    (
+        "afdg_region_transaction_attempts",
+        "Attempts of transactions that have called an agent, since this replica leads",
+        |region| region.transaction_attempts as usize,
+    ),
+    (
+        "afdg_region_transaction_conflicts",
+        "Attempts of transactions that have ended with a conflict, since this replica leads",
+        |region| region.transaction_conflicts as usize,
+    ),
 ];
 
 /// Adds the metrics of a node's host to a registry.
@@ -184,13 +211,13 @@ fn put_regions(registry: &mut Registry, leads: &[(RegionId, bool)], measured: &[
         let values = measured.iter().map(|(region, measures)| (*region, value(measures) as u64));
         put_gauges(registry, name, help, "region", values);
     }
-    let refused = Family::<Vec<(&'static str, String)>, Counter>::default();
-    for (region, measures) in measured {
-        let counter = refused.get_or_create_owned(&vec![("region", region.to_string())]);
-        counter.inc_by(measures.messages_refused as u64);
+    for (name, help, value) in COUNTERS {
+        let family = Family::<Vec<(&'static str, String)>, Counter>::default();
+        for (region, measures) in measured {
+            family.get_or_create_owned(&vec![("region", region.to_string())]).inc_by(value(measures) as u64);
+        }
+        registry.register(name, help, family);
     }
-    let help = "Messages that were refused because of a limit, since this replica leads";
-    registry.register("afdg_region_refused_messages", help, refused);
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ impl Existing {
     }
 }
 
-/// Reports invalid declarations, an earlier expiry, and the subscriptions that only the deployed type declares.
+/// Reports invalid declarations, an earlier expiry, methods that are no longer transactions, and the subscriptions that only the deployed type declares.
 pub(super) fn compare(deployed: &AgentType, new: &TypeDescription, report: &mut Report) {
     let declared = match DeclaredType::of(new) {
         Ok(declared) => declared,
@@ -53,6 +53,15 @@ pub(super) fn compare(deployed: &AgentType, new: &TypeDescription, report: &mut 
             format_duration_ms(time_ms),
             before.expire_after_ms.map_or("ever".to_owned(), format_duration_ms)
         ));
+    }
+    let transactions = Declarations::transactions(&new.name, &new.descriptors);
+    for name in Declarations::transactions(&deployed.name, &deployed.descriptors).difference(&transactions) {
+        if new.methods.iter().any(|method| method.name == *name) {
+            report.errors.push(format!(
+                "method {name} is no longer a transaction, so a refusal would not undo its calls; keep the option, or add \
+                 a method with another name"
+            ));
+        }
     }
     for old in before.subscribers {
         if declared.subscribers.iter().all(|new| new.topic() != old.topic()) {

@@ -44,6 +44,7 @@ class Options:
     read_only: bool
     subscribe: Subscribe | None
     http: Http | None
+    transaction: bool
 
 
 @overload
@@ -53,6 +54,7 @@ def method(
     *,
     name: str | None = None,
     read_only: bool = False,
+    transaction: bool = False,
     subscribe: str | Subscribe | None = None,
     http: Http | None = None,
 ) -> Callable[[F], F]: ...
@@ -62,6 +64,7 @@ def method(
     *,
     name: str | None = None,
     read_only: bool = False,
+    transaction: bool = False,
     subscribe: str | Subscribe | None = None,
     http: Http | None = None,
 ) -> Any:
@@ -69,11 +72,12 @@ def method(
 
     The parameters are the request's fields. A result that is no structure is the response's field `value`.
     The method streams if it returns `Updates`. `name` defaults to the function's name in PascalCase.
+    With `transaction`, the effects of the handler and of all that it calls are committed together.
     """
     if http is not None and (not isinstance(http, Http) or isinstance(http.headers, str)):
         raise DeclarationError('afdg.method takes http as in http=afdg.Http(headers=["stripe-signature"])')
     subscribe = Subscribe(subscribe) if isinstance(subscribe, str) else subscribe
-    options = Options(name, read_only, subscribe, http)
+    options = Options(name, read_only, subscribe, http, transaction)
 
     def mark(function: Any) -> Any:
         if not callable(function):
@@ -129,6 +133,7 @@ class Method:
             "response": self.response.describe(shapes),
             "read_only": self.options.read_only or self.streams,
             "streams": self.streams,
+            "transaction": self.options.transaction,
         }
         if subscribe := self.options.subscribe:
             options = {name: getattr(subscribe, name) for name in ("topic", "format", "id_header", "key")}

@@ -15,6 +15,8 @@ from ._promises import Promise
 from ._shapes import Shape, Shapes, doc_of, stored_shapes
 
 _PROTOCOL = 1
+# Older nodes refuse this version, and would ignore the option.
+_PROTOCOL_WITH_TRANSACTIONS = 2
 _EVENT_ENTITIES = ("events", "state", "state_version")
 
 
@@ -54,7 +56,9 @@ class Program:
 
     def hello(self) -> Shape:
         messages, sdk = self._shapes.messages, f"python {__version__}"
-        hello = {"protocol": _PROTOCOL, "sdk": sdk, "messages": messages, "types": self._types}
+        has_transactions = any(hosted and method.options.transaction for method, hosted in self.handlers)
+        protocol = _PROTOCOL_WITH_TRANSACTIONS if has_transactions else _PROTOCOL
+        hello = {"protocol": protocol, "sdk": sdk, "messages": messages, "types": self._types}
         return hello | {"has_stop_hooks": self.hooks.has_stop_hooks, "overlaps": True}
 
     def check_called(self) -> None:

@@ -24,6 +24,8 @@ export interface MethodOptions {
   name?: string;
   doc?: string;
   readOnly?: boolean;
+  /** The effects of the handler and of all that it calls are committed together, or not at all. */
+  transaction?: boolean;
   /** The method is read-only, and its handler returns `Updates`. */
   stream?: boolean;
   subscribe?: Subscription;
@@ -171,7 +173,10 @@ export interface Implemented {
 export const IMPLEMENTED: unique symbol = Symbol.for("afdg.implemented");
 const TYPES = Symbol.for("afdg.types");
 
-const METHOD_OPTIONS = ["request", "response", "name", "doc", "readOnly", "stream", "subscribe", "http"];
+const METHOD_OPTIONS = [
+  ...["request", "response", "name", "doc"],
+  ...["readOnly", "transaction", "stream", "subscribe", "http"],
+];
 const HTTP_OPTIONS = ["headers", "idHeader", "idField", "bodyBytesMax", "waitMs"];
 const SUBSCRIPTION_OPTIONS = ["topic", "format", "from", "idHeader", "key"];
 const TOPIC_OPTIONS = ["name", "partitions", "compact", "retain"];

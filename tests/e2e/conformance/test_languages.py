@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from conformance import data, messages, moving, outside, workers
+from conformance import data, messages, moving, outside, transactions, workers
 from conformance.grid import DECLARATIONS, LANGUAGES, SOURCE, Case, Suite, generate
 
 # Most cases spend their time waiting for the grid.
@@ -23,7 +23,7 @@ def observe(grid, function, language):
 
 
 def test_scripts_have_the_same_results_in_all_languages(grid, subtests):
-    functions = [*data.CASES, *messages.CASES, *outside.CASES]
+    functions = [*data.CASES, *messages.CASES, *outside.CASES, *transactions.CASES]
     with grid, ThreadPoolExecutor(CASES_AT_ONCE) as pool:
         grid.known_client = grid.add_extension("ann")
         runs = [

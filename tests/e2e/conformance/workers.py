@@ -24,6 +24,15 @@ def a_turn_that_loses_its_worker_takes_effect_once(case):
         assert len(case.lines(f"before-{kind}")) == len(case.lines(f"after-{kind}")) == 1
 
 
+def a_transaction_that_loses_its_worker_takes_effect_once(case):
+    root, other, third = case.agent(), case.agent("other"), case.agent("third", language="rust")
+    adding = ["call", third.target(["add", 1])]
+    part = ["call", other.target(["add", 1], adding, ["exit_once", case.file("part")], adding)]
+    root.run(["add", 1], adding, ["exit_once", case.file("root")], part, method="Transact")
+    assert [agent.run(["count"]) for agent in [root, other, third]] == [[1], [1], [3]]
+    assert min(len(case.lines("root")), len(case.lines("part"))) >= 2
+
+
 def an_action_that_loses_its_worker_runs_again_with_its_key(case):
     # The only attempt that the policy allows is not used up, and the caller notices nothing.
     steps = [["run", case.plan("first")], ["run", case.plan("second", "exit")], ["idempotency_key", "second"]]
@@ -67,6 +76,7 @@ CASES = [
     concurrent_tasks_call_in_the_order_of_their_rounds,
     a_read_only_method_may_run_an_action_that_is_not_recorded,
     a_turn_that_loses_its_worker_takes_effect_once,
+    a_transaction_that_loses_its_worker_takes_effect_once,
     an_action_that_loses_its_worker_runs_again_with_its_key,
 ]
 

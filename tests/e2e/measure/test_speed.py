@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from measure import compare_speed, ratios, workflows
+from measure import compare_speed, ratios, transfers, workflows
 from support import forms
 
 # The aim for 10,000 idle streams. Unlike times and rates, memory hardly depends on the machine's other jobs.
@@ -58,6 +58,12 @@ def test_an_extension_holds_10_000_idle_streams_within_its_memory(afdg: Path) ->
     figures = ratios.bench(afdg, "--streams")
     print(figures)
     assert figures["idle_streams"] == 10_000 and figures["idle_mib"] <= IDLE_MIB_MAX
+
+
+@forms.long
+def test_transfers_are_measured(afdg: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    transfers.main([f"--afdg={afdg}", "--seconds=1"])
+    assert len(capsys.readouterr().out.splitlines()) == 10
 
 
 @forms.long

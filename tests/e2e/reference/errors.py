@@ -48,8 +48,9 @@ SECTIONS = [
     ),
     (
         "Calls between agents",
-        "See [deadlocks and re-entrancy](../agents/concurrency.md).",
-        "CALL_CYCLE CALL_CHAIN_TOO_LONG REENTRANT_CONFLICT REENTRANT_CALL",
+        "See [deadlocks and re-entrancy](../agents/concurrency.md), and "
+        "[transactions](../agents/transactions.md#conflicts).",
+        "CALL_CYCLE CALL_CHAIN_TOO_LONG REENTRANT_CONFLICT REENTRANT_CALL TRANSACTION_CONFLICT",
     ),
     (
         "Topics",

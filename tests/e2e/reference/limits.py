@@ -86,6 +86,14 @@ SECTIONS = [
         "some of these limits [for a type](#limits-of-an-agent-type).",
     ),
     Section(
+        "Transactions",
+        of(
+            LIMITS,
+            "TRANSACTION_CALLS_MAX TRANSACTION_EFFECT_BYTES_MAX TRANSACTION_ATTEMPT_MS_MAX "
+            "TRANSACTION_RETRY_MS_MAX",
+        ),
+    ),
+    Section(
         "Sends",
         of(
             LIMITS,

@@ -45,6 +45,8 @@ REGISTERED = {
     "afdg_node_turn_seconds": "histogram",
     "afdg_port_dropped_connections": "counter port",
     "afdg_region_refused_messages": "counter region",
+    "afdg_region_transaction_attempts": "counter region",
+    "afdg_region_transaction_conflicts": "counter region",
     "afdg_server_refusals": "counter reason",
     "afdg_subscription_lag_records": "gauge type topic",
     "afdg_subscription_records": "counter type topic result",
@@ -66,6 +68,7 @@ NOTES = {
     "afdg_node_turn_seconds": "Clients' read-only calls are not included.",
     "afdg_partition_limit_bytes": "Only if the topic has a `bytes_max`.",
     "afdg_port_connections": "`port` is `health`, `servers` or `clients`.",
+    "afdg_region_longest_hold_seconds": "Take its maximum, not its sum. Each new leader counts from 0.",
     "afdg_region_refused_messages": "Each new leader counts from 0.",
     "afdg_reload_is_failing": "`of` is `tls_certificates`, `tokens`, `jwt_keys` or `deploy_keys`.",
     "afdg_replica_memory_bytes": "`of` is `rows` or `log`. The setting `checkpoints.memory_bytes` limits "
@@ -162,9 +165,9 @@ def of_file(file: str) -> Iterator[Metric]:
                 kind, labels = "gauge", []
             case "put_gauges" if label or label_constant:
                 kind, labels = "gauge", [label or constants(file)[label_constant].expression.strip('"')]
-            case "" if file in TABLE_LABELS:
+            case "" if file in TABLE_LABELS and name not in REGISTERED:
                 kind, labels = "gauge", TABLE_LABELS[file].split()
-            case "register" if name in REGISTERED:
+            case "register" | "" if name in REGISTERED:
                 kind, *labels = REGISTERED[name].split()
             case _:
                 raise SourceError(

@@ -5,7 +5,7 @@ import contextlib
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import grpc
@@ -41,15 +41,24 @@ class CallError(Exception):
 class Client:
     """Knows the API that the project has at the client's creation."""
 
-    def __init__(self, address: str, project: Project, call_seconds_max: float = CALL_SECONDS_MAX) -> None:
-        self._pool, self._seconds = project.descriptors(), call_seconds_max
+    def __init__(
+        self,
+        address: str,
+        project: Project,
+        call_seconds_max: float = CALL_SECONDS_MAX,
+        examples: Sequence[str] = (),
+    ) -> None:
+        self._pool, self._seconds = project.descriptors(examples), call_seconds_max
         self._channel = grpc.insecure_channel(address, CHANNEL_OPTIONS)
 
     def call(self, agent: str, method: str, metadata: dict[str, str] | None = None, **fields: Any) -> Any:
         """Makes one attempt, and returns the response or raises `CallError`."""
         agent_type, _, key = agent.partition("/")
         described = self._pool.FindServiceByName(agent_type).methods_by_name[method]
-        request = GetMessageClass(described.input_type)(key=key, **fields)
+        # The examples have other names for the key, and it is their first field.
+        names = described.input_type.fields_by_name
+        fields["key" if "key" in names else next(iter(names))] = key
+        request = GetMessageClass(described.input_type)(**fields)
         stub = self._channel.unary_unary(f"/{agent_type}/{method}")
         try:
             encoded = stub(request.SerializeToString(), self._seconds, list((metadata or {}).items()))

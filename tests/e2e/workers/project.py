@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from connect_cases.commands import run
@@ -50,12 +51,14 @@ class Project:
     def try_to_write_proto(self) -> subprocess.CompletedProcess[str]:
         return subprocess.run([self.afdg, "proto", *self.files], capture_output=True, text=True)
 
-    def descriptors(self) -> DescriptorPool:
-        """Compiles the .proto files with gRPC's own tools. Each version gets its own pool."""
+    def descriptors(self, examples: Sequence[str] = ()) -> DescriptorPool:
+        """Compiles its .proto files and those of examples with gRPC's own tools, into a new pool."""
+        folders = [self.proto, *(ROOT / "examples" / name / "proto" for name in examples)]
+        files = [file for folder in folders for file in folder.rglob("*.proto")]
         output = self.folder.with_suffix(".binpb")
-        options = [f"--proto_path={folder}" for folder in [self.proto, ROOT / "proto"]]
+        options = [f"--proto_path={folder}" for folder in [*folders, ROOT / "proto"]]
         options += ["--include_imports", f"--descriptor_set_out={output}"]
-        run(sys.executable, "-m", "grpc_tools.protoc", *options, *self.proto.rglob("*.proto"))
+        run(sys.executable, "-m", "grpc_tools.protoc", *options, *files)
         pool = DescriptorPool()
         for file in descriptor_pb2.FileDescriptorSet.FromString(output.read_bytes()).file:
             pool.Add(file)

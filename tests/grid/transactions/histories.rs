@@ -1,12 +1,9 @@
 //! The histories of concurrent clients are strictly serializable with transactions, and not without them.
 
-use super::Lists;
+use super::{Lists, append_to_both};
 use afdg_tests::{
     eventually,
-    lists::{
-        Planner, Request,
-        v1::{Calls, Plan},
-    },
+    lists::{Planner, Request, v1::Plan},
     serializability::{self, Transaction},
 };
 use anyhow::{Context, Result};
@@ -69,8 +66,8 @@ async fn read_in_between(grid: &Lists, method: &str, generation: u64) -> Result<
         let request = Request::new(&plan, began.elapsed().as_nanos() as u64);
         request.answered(grid.run(&plan).await, began.elapsed().as_nanos() as u64)
     };
-    let calls = vec![Calls { plans: vec![Plan { number: 17, appends: true, ..Plan::of(&names[1], "Run") }] }];
-    let write = run(Plan { number: 16, appends: true, calls, takes_ms: 300, ..Plan::of(&names[0], method) });
+    let write =
+        run(Plan { method: method.to_owned(), takes_ms: 300, ..append_to_both(&names[0], &names[1]) });
     let read = async {
         let look = |number, list| run(Plan { number, ..Plan::of(list, "Look") });
         let second = eventually(async || Some(look(32, &names[1]).await?).filter(has_seen).context("empty"));

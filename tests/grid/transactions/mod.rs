@@ -1,6 +1,9 @@
 //! Transactions across agents.
 
 mod histories;
+mod operators;
+mod test_grid;
+mod upgrades;
 
 use afdg_agent::{CallError, NativeHost};
 use afdg_dev_grid::DevGrid;
@@ -10,12 +13,22 @@ use afdg_tests::{
     grid,
     lists::{
         self,
-        v1::{Plan, Seen, Values},
+        v1::{Calls, Plan, Seen, Values},
     },
 };
 use anyhow::Result;
 use std::sync::Arc;
 use tempfile::TempDir;
+
+fn program() -> Arc<NativeHost> {
+    Arc::new(NativeHost::new().with(afdg_example_counter::counter()).with(lists::left()).with(lists::right()))
+}
+
+/// Returns a transaction that appends 16 to the list `root`, and 17 to the list `other`.
+fn append_to_both(root: &str, other: &str) -> Plan {
+    let calls = vec![Calls { plans: vec![Plan { number: 17, appends: true, ..Plan::of(other, "Run") }] }];
+    Plan { number: 16, appends: true, calls, ..Plan::of(root, "Transact") }
+}
 
 /// A grid of three regions with lists.
 struct Lists {
@@ -25,9 +38,7 @@ struct Lists {
 
 impl Lists {
     async fn start() -> Result<Self> {
-        let agents =
-            NativeHost::new().with(afdg_example_counter::counter()).with(lists::left()).with(lists::right());
-        let grid = grid(|options| options.agents = Arc::new(agents)).await?;
+        let grid = grid(|options| options.agents = program()).await?;
         Ok(Self { client: Client::connect(&grid.0.endpoint()).await?, _grid: grid })
     }
 

@@ -25,6 +25,8 @@ pub struct Plan {
     pub keyless_percent: u64,
     /// Longest pause between two steps of the other clients. Callers are eight times as fast.
     pub pause_ms: u64,
+    /// Number of agents that transactions use. With fewer, they have more conflicts.
+    pub lists: u64,
 
     /// A fault that is listed twice is twice as frequent.
     pub faults: Vec<Fault>,
@@ -100,7 +102,7 @@ impl Span {
 pub struct Aim(pub String, pub Fault, pub Span);
 
 /// The events at which faults are aimed, by their names in the statistics.
-pub const AIMED_AT: [&str; 10] = [
+pub const AIMED_AT: [&str; 12] = [
     "checkpoints",
     "handlers returned after a wait",
     "leader changes",
@@ -111,6 +113,8 @@ pub const AIMED_AT: [&str; 10] = [
     "rows rebuilt from a peer",
     "rows: a snapshot replaces them",
     "shift: is interrupted",
+    "transaction: a part is stored",
+    "transaction: is decided",
 ];
 
 /// A kind of clients.
@@ -145,10 +149,12 @@ pub enum Kind {
     Drafts,
     /// Releases of an app, with rollbacks and waiting workflows.
     Deployments,
+    /// Transactions over lists, among ordinary turns and reads.
+    Transactions,
 }
 
 impl Kind {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Counters,
         Self::Readers,
         Self::Transfers,
@@ -163,6 +169,7 @@ impl Kind {
         Self::Waits,
         Self::Drafts,
         Self::Deployments,
+        Self::Transactions,
     ];
 }
 
@@ -260,6 +267,7 @@ impl Plan {
             log_segment_bytes: 2_048 << dice.one_of(&[0, 1, 2, 3, 4, 5]),
             segment_sizes: dice.one_of(&[1, 1, 5]),
             adopts: dice.one_in(2),
+            lists: dice.one_of(&[4, 8, 16, 32]),
         }
     }
 
@@ -349,6 +357,7 @@ impl Plan {
             || self.has(Kind::Waits)
             || self.has(Kind::Drafts)
             || self.has(Kind::Deployments)
+            || self.has(Kind::Transactions)
             || (self.has(Kind::Topics) && lacks_topics)
     }
 }

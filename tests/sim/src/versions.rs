@@ -70,6 +70,9 @@ impl Versions {
         if has(Kind::Transfers) {
             types.extend(versions(afdg_example_bank::account));
         }
+        if has(Kind::Transactions) {
+            types.extend(versions(afdg_tests::lists::left).chain(versions(afdg_tests::lists::right)));
+        }
         if has(Kind::Checkouts) {
             types.extend(checkouts(self.board.ledger.clone(), "charge"));
         }

@@ -17,13 +17,15 @@ pub struct Planner {
     roots: (&'static str, &'static str),
     /// The number of the next turn.
     next: u64,
+    /// A list that the last plan has changed through a call, and that the next one reads.
+    changed: Option<String>,
 }
 
 impl Planner {
     /// Each client needs another number.
     pub fn new(client: u32, seed: u64) -> Self {
         let (random, next) = (StdRng::seed_from_u64(seed), u64::from(client + 1) << 32);
-        Self { random, lists: Vec::new(), roots: ("Transact", "Snapshot"), next }
+        Self { random, lists: Vec::new(), roots: ("Transact", "Snapshot"), next, changed: None }
     }
 
     /// Lets the plans use ordinary calls instead of transactions.
@@ -41,6 +43,22 @@ impl Planner {
     /// Returns the next plan, which uses some of the `lists`.
     pub fn draw(&mut self, lists: Vec<String>) -> Plan {
         (self.lists, self.next) = (lists, self.next.next_multiple_of(TURNS_MAX));
+        let plan = match self.changed.take().filter(|list| self.lists.contains(list)) {
+            Some(list) => Plan { number: self.number(), ..Plan::of(&list, "Look") },
+            None => self.any_plan(),
+        };
+        let called = plan.calls.iter().flat_map(|calls| &calls.plans).find(|called| called.appends);
+        self.changed = called.map(Plan::agent).filter(|_| self.chance(50));
+        plan
+    }
+
+    /// Returns `true` if the next plan reads what the last one has changed. It should follow at once, because a participant
+    /// learns of a commit later than the client.
+    pub fn looks_back(&self) -> bool {
+        self.changed.is_some()
+    }
+
+    fn any_plan(&mut self) -> Plan {
         let (writing, reading) = self.roots;
         match self.random.random_range(0..20) {
             0..=2 => Plan { appends: true, ..self.turn("Run", &[]) },

@@ -88,6 +88,16 @@ impl Request {
         self.transaction
     }
 
+    /// Returns `true` if the first turn responds, and `false` if it refuses.
+    pub fn responds(&self) -> bool {
+        self.responds
+    }
+
+    /// Returns the transaction of a request that the grid has accepted as a send. It has to take effect at some time.
+    pub fn accepted(self) -> Transaction {
+        Transaction { outcome: Outcome::Committed(u64::MAX), ..self.transaction }
+    }
+
     /// Returns the transaction of a request that the grid has ended without any effect.
     pub fn rejected(self, ended: u64) -> Transaction {
         Transaction { outcome: Outcome::Refused(ended), ..self.transaction }

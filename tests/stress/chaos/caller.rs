@@ -2,7 +2,7 @@
 
 use afdg_proto::status::to_call_error;
 use afdg_tests::client::{Client, with_key};
-use afdg_types::{CallError, GridError, Reason, Retry};
+use afdg_types::{AgentError, CallError, GridError, Reason, Retry};
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
 use prost::Message;
@@ -17,7 +17,7 @@ const ANSWER_GRACE: Duration = Duration::from_millis(500);
 /// How long a call is repeated before the client abandons it.
 pub const CALL_LIMIT: Duration = Duration::from_secs(90);
 /// Pause after a failed attempt.
-const PAUSE: Duration = Duration::from_millis(100);
+pub const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome<A> {
@@ -186,6 +186,28 @@ impl Caller {
         Called { called, ended: self.now(), outcome }
     }
 
+    /// Makes one attempt of a call that the agent may refuse. Each attempt counts as an operation.
+    pub async fn refusable<Q, A>(
+        &self,
+        extension: usize,
+        path: &str,
+        request: Q,
+        key: Option<&str>,
+    ) -> Called<Result<A, AgentError>>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let called = self.now();
+        let outcome = match self.try_refusable(extension, path, request, key).await {
+            Ok(answer) => Outcome::Answered(Ok(answer)),
+            Err(CallError::Agent(refusal)) => Outcome::Answered(Err(refusal)),
+            Err(CallError::Grid(error)) if !may_have_happened(&error) => Outcome::NoEffect,
+            Err(CallError::Grid(_)) => Outcome::Unknown,
+        };
+        self.called(called, 1, outcome)
+    }
+
     async fn repeat<Q, A>(&self, first: usize, path: &str, request: Q, key: Option<&str>) -> Called<A>
     where
         Q: Message + Clone + 'static,
@@ -236,8 +258,27 @@ impl Caller {
         }
     }
 
-    /// Makes one attempt. Counts its error, and records one that no client may get.
+    /// Makes one attempt of a call that the agent must not refuse.
     async fn try_once<Q, A>(
+        &self,
+        extension: usize,
+        path: &str,
+        request: Q,
+        key: Option<&str>,
+    ) -> Result<A, CallError>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let result = self.try_refusable(extension, path, request, key).await;
+        if let Err(CallError::Agent(refusal)) = &result {
+            self.tell_wrong(format!("{path} was refused by the agent: {refusal:?}"));
+        }
+        result
+    }
+
+    /// Makes one attempt. Counts its error, and records one of the grid that no client may get.
+    async fn try_refusable<Q, A>(
         &self,
         extension: usize,
         path: &str,
@@ -257,10 +298,7 @@ impl Caller {
             Err(status) => to_call_error(&status),
         };
         match &error {
-            // No workload makes calls that an agent may refuse.
-            CallError::Agent(refusal) => {
-                self.tell_wrong(format!("{path} was refused by the agent: {refusal:?}"))
-            }
+            CallError::Agent(_) => {}
             CallError::Grid(error) => {
                 *self.counts.lock().reasons.entry(error.reason.as_str()).or_default() += 1;
                 match error.reason {

@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The version of the protocol that this program speaks.
-pub const PROTOCOL: u32 = 1;
+/// The highest version of the protocol that this program speaks. A worker names the lowest one that it needs.
+///
+/// Version 2 adds [`MethodShape::transaction`], which an older program would ignore.
+pub const PROTOCOL: u32 = 2;
 /// A key in a payload's structure. It lists the tracked fields that were left out, and are there with their defaults.
 pub const UNSET_KEY: &str = "$unset";
 
@@ -194,6 +196,7 @@ pub struct MethodShape {
     /// Implied by `streams`.
     pub read_only: bool,
     pub streams: bool,
+    pub transaction: bool,
     /// The request is then the record's own message, or the one named `afdg.Record`.
     pub subscribe: Option<SubscribeShape>,
     /// The request is then the message named `afdg.HttpRequest`, and the response `afdg.HttpResponse`.

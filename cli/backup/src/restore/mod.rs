@@ -62,8 +62,8 @@ pub fn restore<'a>(
         if manifest.is_partial() && !options.allow_partial {
             let regions: Vec<_> = manifest.missing_regions().iter().map(u64::to_string).collect();
             return Err(Error::Invalid(format!(
-                "the backup is partial: it lacks all data of region {}. Give --allow-partial, or choose a whole \
-                 backup with --backup",
+                "the backup is partial: it lacks all data of region {}, so transactions with its agents are split. \
+                 Give --allow-partial, or choose a whole backup with --backup",
                 regions.join(",")
             )));
         }

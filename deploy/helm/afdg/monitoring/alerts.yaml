@@ -66,6 +66,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} stuck turns block their agents."
+      - alert: AfdgAgentsHeld
+        expr: max by (namespace, job) (afdg_region_longest_hold_seconds) > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A transaction has held an agent for {{ $value }} seconds."
       - alert: AfdgDiskFillsUp
         expr: afdg_disk_free_bytes / afdg_disk_total_bytes < 0.2
         for: 5m

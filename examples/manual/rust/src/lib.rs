@@ -1,6 +1,7 @@
 //! The Rust examples of the manual. Its pages quote each module whole, with its `.proto`.
 
 pub mod basket;
+pub mod booking;
 pub mod census;
 pub mod club;
 pub mod door;

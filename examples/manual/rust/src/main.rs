@@ -8,6 +8,7 @@ type Types = fn() -> Vec<AgentType>;
 
 const EXAMPLES: &[(&str, Types)] = &[
     ("basket", basket::types),
+    ("booking", booking::types),
     ("census", census::types),
     ("club", club::types),
     ("door", door::types),

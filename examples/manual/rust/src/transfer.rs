@@ -32,23 +32,28 @@ impl AccountAgent for Account {
             let text = format!("the amount must be from 1 to {before}");
             return Err(AgentError::refused("BAD_AMOUNT", text).into_final());
         }
-        // One commit has the debit and the send.
         ctx.entity("balance").set_value(&(before - cents)).await?;
-        ctx.send(AccountCalls::receive(&request.to, Credit { sender: ctx.key().to_owned(), cents }))?;
+        ctx.call(AccountCalls::receive(&request.to, Credit { cents })).await?;
         Ok(Balance { value: before - cents })
     }
 
     async fn receive(&self, ctx: &mut Context, credit: Credit) -> Result<(), AgentError> {
-        let Credit { sender, cents } = credit;
         let Some(before) = balance(ctx).await? else {
-            // A refusal would not return the money.
-            ctx.send(AccountCalls::receive(&sender, Credit { sender: ctx.key().to_owned(), cents }))?;
-            return Ok(());
+            return Err(AgentError::refused("NO_ACCOUNT", "the receiver has no account").into_final());
         };
-        ctx.entity("balance").set_value(&(before + cents)).await
+        ctx.entity("balance").set_value(&(before + credit.cents)).await
     }
 
     async fn get(&self, ctx: &mut Context, _: ()) -> Result<Balance, AgentError> {
         Ok(Balance { value: balance(ctx).await?.unwrap_or(0) })
+    }
+
+    async fn get_total(&self, ctx: &mut Context, request: Others) -> Result<Balance, AgentError> {
+        let calls = request.others.iter().map(|key| AccountCalls::get(key, ())).collect();
+        let mut total = self.get(ctx, ()).await?;
+        for other in ctx.call_all(calls).await {
+            total.value += other?.value;
+        }
+        Ok(total)
     }
 }

@@ -171,6 +171,7 @@ impl<R> Leadership<R> {
                 self.turn_committed(turn, first_send, AfterTurn::Suspended(send));
             }
             (Then::PartStored { agent, id, bytes, answer }, OpOutcome::Recorded) => {
+                afdg_types::sometimes!("transaction: a part is stored");
                 self.answer_part(&agent, id, bytes, &answer);
             }
             (

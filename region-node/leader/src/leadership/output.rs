@@ -67,10 +67,7 @@ impl Output {
     }
 
     pub fn bytes(&self) -> usize {
-        let rows = self.writes.iter().map(|write| match write {
-            RowWrite::Put(key, row) => key.len() + row.encoded_bytes(),
-            RowWrite::Delete(key) | RowWrite::DropPrefix { prefix: key, .. } => key.len(),
-        });
+        let rows = self.writes.iter().map(RowWrite::bytes);
         let sends = self.sends.iter().map(TurnSend::bytes);
         let schedules = self.schedules.iter().map(TurnSchedule::bytes);
         let journal = self.suspension.as_ref().map(|suspension| suspension.journal.len());

@@ -63,7 +63,7 @@ impl<R> Leadership<R> {
     pub(super) fn lead_confirmed(&mut self, is_confirmed: bool) {
         for read in self.reads.take_confirmed() {
             match read {
-                Read::Call(call) if is_confirmed => self.start_read(call),
+                Read::Call(call) if is_confirmed => self.start_read_after_parts(call),
                 Read::Attach(attach) if is_confirmed => self.look_up_attached(attach, true),
                 Read::Call(call) => {
                     self.load.remove(call.agent.agent_type(), call.request.len());
@@ -83,10 +83,6 @@ impl<R> Leadership<R> {
             let text = "the deadline passed before the read could start";
             let error = GridError::new(Reason::DeadlineExceeded, text);
             return self.refuse(call, error);
-        }
-        if self.transactions.holds.may_lag(&agent) && !planted(Bug::ReadIgnoresParts) {
-            afdg_types::sometimes!("transaction: a read waits for it");
-            return self.look_up(call, MessageKind::Handler);
         }
         let held = self.holdings.add(&call.origin, bytes);
         // A stream may follow the output of a running turn, and such turns can have all permits. Extensions bound its runs.
@@ -138,7 +134,11 @@ impl<R> Leadership<R> {
             }
         }
         // Runs the call as a normal turn: no other turn can change the agent's data meanwhile.
-        if let Some(call) = again {
+        if let Some(mut call) = again {
+            // The turn's reply is recorded, and must not answer a later read with the same idempotency key.
+            if call.message_id.kind() == MessageIdKind::Keyed {
+                call.message_id = self.new_message_id();
+            }
             self.load.add(call.agent.agent_type(), call.request.len());
             self.look_up(call, MessageKind::Handler);
         }

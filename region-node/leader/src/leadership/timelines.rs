@@ -61,8 +61,19 @@ impl<R> Leadership<R> {
             wait.end = notes.wait_end.take();
         }
         let elapsed_ms = self.now.elapsed().saturating_sub(turn.started).as_millis() as u64;
+        let retries = message.retries().filter(|retries| retries.conflicts > 0);
+        if let Some(retries) = retries {
+            // One event stands for all attempts that have met a conflict.
+            let since_ms = self.now.elapsed().saturating_sub(retries.since).as_millis() as u64;
+            let reason = afdg_types::Reason::TransactionConflict.as_str();
+            timeline.push(Event {
+                attempts: failures + retries.conflicts,
+                end: Some(EventEnd::failure(now_ms.saturating_sub(elapsed_ms), reason, &retries.cause)),
+                ..Event::new(EventKind::Turn, "", now_ms.saturating_sub(since_ms))
+            });
+        }
         timeline.push(Event {
-            attempts: failures + 1,
+            attempts: failures + retries.map_or(0, |retries| retries.conflicts) + 1,
             end: Some(end_of_turn(decision, now_ms)),
             ..Event::new(EventKind::Turn, "", now_ms.saturating_sub(elapsed_ms))
         });

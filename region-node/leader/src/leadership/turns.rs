@@ -88,7 +88,7 @@ impl<R> Leadership<R> {
                 Readiness::Busy => return self.agents.remove_if_unused(agent),
                 Readiness::Stuck => return self.clear_queue_of_stuck(agent),
             };
-            if !self.take_permit_or_wait(agent) {
+            if !self.take_permit_or_wait(agent, position) {
                 return;
             }
             let Some(message) = self.agents.take_next(agent, position) else { return };
@@ -122,11 +122,14 @@ impl<R> Leadership<R> {
     }
 
     /// Takes a permit for the agent's next turn, or lets the agent wait for one and returns `false`. The turn may delay other
-    /// messages in the queue, so the longest call chain among them counts.
-    fn take_permit_or_wait(&mut self, agent: &AgentRef) -> bool {
+    /// messages in the queue, so the longest call chain among them counts. A call in a transaction never waits, because the
+    /// turns with the permits may wait for its transaction.
+    fn take_permit_or_wait(&mut self, agent: &AgentRef, position: usize) -> bool {
         let agent_type = agent.agent_type();
+        let next = || self.agents.view(agent)?.queue().nth(position);
         if self.load.has_permit(agent_type, 0)
             || self.load.has_permit(agent_type, self.agents.longest_chain(agent))
+            || next().and_then(Message::attempt).is_some()
         {
             return true;
         }

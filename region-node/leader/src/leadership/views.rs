@@ -3,9 +3,12 @@
 use super::Leadership;
 use crate::{
     agents::AgentView, input::WaitingCall, message::Message, now::Now, outbox::UndeliveredSend,
-    overlay::TurnNumber,
+    overlay::TurnNumber, transactions::Hold,
 };
-use afdg_types::{AgentRef, MessageId, Origin, Slot, SlotRange, steps::Resumed, timeline::Timeline};
+use afdg_types::{
+    AgentRef, MessageId, Origin, Slot, SlotRange, steps::Resumed, timeline::Timeline,
+    transactions::VERDICT_METHOD,
+};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -33,6 +36,12 @@ pub struct Measures {
     pub outbox_messages: usize,
     pub outbox_bytes: usize,
     pub dead_letters: usize,
+    /// The participants of transactions, and the time for which the first one has been held by this leadership.
+    pub held_agents: usize,
+    pub longest_hold: Duration,
+    /// Attempts of transactions that have made a call in this leadership, and attempts that have met a conflict.
+    pub transaction_attempts: u64,
+    pub transaction_conflicts: u64,
 }
 
 /// What an agent is doing.
@@ -57,6 +66,8 @@ pub enum AgentState {
     /// A turn waits for a call.
     Calling,
     Stuck,
+    /// A transaction has called the agent, and has not ended.
+    Held,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +88,7 @@ pub struct MessageView {
     pub is_send: bool,
 }
 
-/// An agent whose turn waits for a call.
+/// An agent whose turn waits for a call, or for the end of its transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedAgent {
     pub agent: AgentRef,
@@ -144,6 +155,9 @@ impl<R> Leadership<R> {
     }
 
     pub fn measures(&self) -> Measures {
+        let (holds, (transaction_attempts, transaction_conflicts)) =
+            (&self.transactions.holds, self.transactions.attempts.counts());
+        let first_hold = holds.iter().map(|(_, hold)| hold.since).min();
         let (inbox, outbox) = (self.inbox.quota().total(), self.outbox.quota().total());
         let mut measures = Measures {
             messages_in_flight: self.load.messages(),
@@ -155,6 +169,12 @@ impl<R> Leadership<R> {
             outbox_messages: outbox.messages(),
             outbox_bytes: outbox.bytes(),
             dead_letters: self.inbox.dead_letters(),
+            held_agents: holds.iter().count(),
+            longest_hold: first_hold
+                .map(|since| self.now.elapsed().saturating_sub(since))
+                .unwrap_or_default(),
+            transaction_attempts,
+            transaction_conflicts,
             ..Measures::default()
         };
         for (_, agent) in self.agents.views() {
@@ -170,16 +190,20 @@ impl<R> Leadership<R> {
     /// Returns what an agent is doing, with at most `messages_max` waiting messages.
     pub fn activity(&self, agent: &AgentRef, now: Duration, messages_max: usize) -> Activity {
         let view = self.agents.view(agent);
-        let turn = view.and_then(|view| turn_view(view, now));
+        let hold = self.transactions.holds.get(agent);
+        let turn = view.and_then(|view| {
+            turn_view(view, now).or_else(|| backoff_view(view, now).filter(|_| hold.is_none()))
+        });
         let state = match &turn {
             Some(turn) if !turn.calls.is_empty() => AgentState::Calling,
             Some(_) => AgentState::Running,
             None if view.is_some_and(AgentView::is_stuck) => AgentState::Stuck,
+            None if hold.is_some() => AgentState::Held,
             None => AgentState::Idle,
         };
         Activity {
             state,
-            turn,
+            turn: turn.or_else(|| hold.map(|hold| hold_view(hold, now))),
             waiting: view.map_or(0, AgentView::waiting) + self.inbox.parked_sends(agent),
             blocked: view.map_or(0, AgentView::blocked),
             next: view.into_iter().flat_map(AgentView::queue).take(messages_max).map(message_view).collect(),
@@ -222,20 +246,24 @@ impl<R> Leadership<R> {
         LiveMessages { messages, end: None }
     }
 
-    /// Returns the agents whose turns have waited for a call for longest, and whether there are more than `limit`. Agents of
+    /// Returns the agents whose turns have waited for a call or a verdict for longest, and whether there are more than `limit`. Agents of
     /// `agent_type` come first.
     pub fn blocked_agents(&self, agent_type: &str, limit: usize, now: Duration) -> (Vec<BlockedAgent>, bool) {
-        let calling = self.agents.calling(None);
+        let holds = &self.transactions.holds;
+        let held = holds.iter().filter_map(|(agent, hold)| {
+            let view = self.agents.view(agent).filter(|view| view.running().is_none())?;
+            Some((Some(hold.since), agent, view))
+        });
         let since = |view: AgentView<'_>| view.running().and_then(|turn| turn.waiting_since());
-        let mut blocked: Vec<_> = calling
-            .map(|(agent, view)| ((agent.agent_type() != agent_type, since(view)), agent, view))
-            .collect();
-        blocked.sort_by_key(|(order, ..)| *order);
+        let calling = self.agents.calling(None).map(|(agent, view)| (since(view), agent, view));
+        let mut blocked: Vec<_> = calling.chain(held).collect();
+        blocked.sort_by_key(|(since, agent, _)| (agent.agent_type() != agent_type, *since));
         let has_more = blocked.len() > limit;
         blocked.truncate(limit);
         let agents = blocked.into_iter().filter_map(|(_, agent, view)| {
             let waiting = view.waiting() + self.inbox.parked_sends(agent);
-            Some(BlockedAgent { agent: agent.clone(), turn: turn_view(view, now)?, waiting })
+            let turn = turn_view(view, now).or_else(|| Some(hold_view(holds.get(agent)?, now)))?;
+            Some(BlockedAgent { agent: agent.clone(), turn, waiting })
         });
         (agents.collect(), has_more)
     }
@@ -253,7 +281,27 @@ fn turn_view(agent: AgentView<'_>, now: Duration) -> Option<ActiveTurn> {
     })
 }
 
-fn message_view(message: &Message) -> MessageView {
+/// Shows a transaction between two attempts as a running turn.
+fn backoff_view(agent: AgentView<'_>, now: Duration) -> Option<ActiveTurn> {
+    let (message, retries) = agent.queue().find_map(|message| Some((message, message.retries()?)))?;
+    let running_for = now.saturating_sub(retries.since);
+    Some(ActiveTurn { message: message_view(message), running_for, is_recorded: false, calls: Vec::new() })
+}
+
+/// Shows a held agent as its last turn, which waits for the root. An earlier leader's turn is unknown.
+fn hold_view(hold: &Hold, now: Duration) -> ActiveTurn {
+    let (id, root, since) = (hold.attempt.age.message_id, &hold.attempt.root, hold.since);
+    let unknown =
+        || MessageView { id, method: VERDICT_METHOD.to_owned(), sender: Some(root.clone()), is_send: false };
+    ActiveTurn {
+        message: hold.last_call.clone().unwrap_or_else(unknown),
+        running_for: now.saturating_sub(since),
+        is_recorded: false,
+        calls: vec![WaitingCall { id, callee: root.clone(), method: VERDICT_METHOD.into(), since }],
+    }
+}
+
+pub(super) fn message_view(message: &Message) -> MessageView {
     let sent_by = message.send.as_ref().and_then(|send| send.sender.as_ref());
     MessageView {
         id: message.id,

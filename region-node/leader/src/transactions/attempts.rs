@@ -95,10 +95,6 @@ impl Attempts {
         self.decided.get(&id).map(|decided| &decided.parts[..])
     }
 
-    pub fn decisions(&self) -> usize {
-        self.decided.len()
-    }
-
     /// The parts of a participant have taken effect. Returns the number of decisions that can be deleted.
     pub fn acknowledge(&mut self, id: MessageId, participant: &AgentRef) -> usize {
         let is_last = |decided: &mut Decided| {

@@ -1,6 +1,6 @@
 //! The agents that transactions hold, and their parts.
 
-use crate::{history::Handled, overlay::Overlay};
+use crate::{MessageView, history::Handled, overlay::Overlay};
 use afdg_agent::{host::RowWrite, row::Row};
 use afdg_region_machine::{
     op::{RowChange, ScheduleChange},
@@ -14,7 +14,7 @@ use afdg_types::{
     transactions::{Attempt, PartId},
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -22,8 +22,8 @@ use std::{
 #[derive(Default)]
 pub(crate) struct Holds {
     by_agent: BTreeMap<AgentRef, Hold>,
-    /// For each agent, the number of operations in flight that commit its stored parts.
-    resolving: BTreeMap<AgentRef, usize>,
+    /// For each agent, the attempts whose stored parts are committed by operations in flight, the oldest first.
+    resolving: BTreeMap<AgentRef, VecDeque<MessageId>>,
 }
 
 /// The claim of an attempt on a participant.
@@ -33,6 +33,8 @@ pub(crate) struct Hold {
     pub is_local: bool,
     /// Monotonic time.
     pub since: Duration,
+    /// The last call that has had a turn under this leader.
+    pub last_call: Option<MessageView>,
     /// A question to the root is on its way.
     is_asking: bool,
     parts: Vec<HeldPart>,
@@ -86,6 +88,7 @@ impl Hold {
             attempt,
             is_local,
             since,
+            last_call: None,
             is_asking: false,
             parts: Vec::new(),
             overlay,
@@ -170,19 +173,28 @@ impl Holds {
         self.of(agent, attempt).into_iter().for_each(|hold| hold.is_asking = false);
     }
 
-    pub fn begin_resolution(&mut self, agent: &AgentRef) {
-        *self.resolving.entry(agent.clone()).or_default() += 1;
+    pub fn begin_resolution(&mut self, agent: &AgentRef, attempt: MessageId) {
+        self.resolving.entry(agent.clone()).or_default().push_back(attempt);
     }
 
     pub fn end_resolution(&mut self, agent: &AgentRef) {
-        if let Some(count @ 2..) = self.resolving.remove(agent) {
-            self.resolving.insert(agent.clone(), count - 1);
+        if let Some(attempts) = self.resolving.get_mut(agent) {
+            attempts.pop_front();
+            if attempts.is_empty() {
+                self.resolving.remove(agent);
+            }
         }
     }
 
-    /// Returns `true` if the agent's committed rows may lack the effects of a transaction that has responded.
-    pub fn may_lag(&self, agent: &AgentRef) -> bool {
-        self.resolving.contains_key(agent)
-            || self.get(agent).is_some_and(|hold| !hold.is_local && hold.last_change().is_some())
+    /// Returns the attempts that may have responded although the agent's committed rows lack their effects.
+    pub fn unapplied(&self, agent: &AgentRef) -> Vec<MessageId> {
+        let holder = self.get(agent).filter(|hold| !hold.is_local && hold.last_change().is_some());
+        self.resolving
+            .get(agent)
+            .into_iter()
+            .flatten()
+            .copied()
+            .chain(holder.map(|hold| hold.attempt.id))
+            .collect()
     }
 }

@@ -8,7 +8,7 @@ pub(crate) use attempts::Attempts;
 pub use holds::StoredPart;
 pub(crate) use holds::{HeldPart, Hold, Holds};
 
-use crate::input::Ticket;
+use crate::{input::Ticket, overlay::TurnNumber};
 use afdg_types::{AgentRef, MessageId};
 use bytes::Bytes;
 use std::{
@@ -36,8 +36,8 @@ impl<R> Transactions<R> {
 pub(crate) enum Timer {
     /// The backoff of a root's message ends.
     Backoff,
-    /// This call has waited long enough for a recorded turn.
-    Patience(MessageId),
+    /// This call has waited long enough for this recorded turn.
+    Patience(MessageId, TurnNumber),
 }
 
 /// Timers of agents, by monotonic time. They are short, so none is ever cancelled.
@@ -54,9 +54,9 @@ impl Timers {
     }
 
     /// Does nothing if the call has a timer already.
-    pub fn set_patience(&mut self, until: Duration, agent: &AgentRef, call: MessageId) {
+    pub fn set_patience(&mut self, until: Duration, agent: &AgentRef, call: MessageId, turn: TurnNumber) {
         if self.patient.insert(call) {
-            self.due.insert((until, agent.clone(), Timer::Patience(call)));
+            self.due.insert((until, agent.clone(), Timer::Patience(call, turn)));
         }
     }
 
@@ -67,7 +67,7 @@ impl Timers {
     pub fn take_due(&mut self, now: Duration) -> Option<(AgentRef, Timer)> {
         self.next().filter(|at| *at <= now)?;
         let (_, agent, timer) = self.due.pop_first()?;
-        if let Timer::Patience(call) = timer {
+        if let Timer::Patience(call, _) = timer {
             self.patient.remove(&call);
         }
         Some((agent, timer))

@@ -1,6 +1,7 @@
 //! Transactions: participants, roots, and their conflicts.
 
 use crate::script::{check, check_after};
+use afdg_types::planted::{self, Bug};
 
 /// The attempt `x5` of another region holds `p`, with a stored part.
 const HELD: &str = "
@@ -107,17 +108,122 @@ fn a_read_waits_until_the_parts_have_taken_effect() {
         > confirm?
         confirm
         tell p x5 c3 c1
-        > start p 2
         > propose resolve p 1 (p +row)
         call p 4 c4 read
         > confirm?
         confirm
+        join p 5 c5 x6
+        > start p 5
+        end p 5 x=2
+        > propose part p 0
         commit
+        > start p for c2
+        > start p for c4
         > reply c3 accepted
-        call p 5 c5 read
+        call p 6 c6 read
         > confirm?
         confirm
-        > start p for c5
+        call p 7 c7 read until:100
+        > confirm?
+        confirm
+        wait 100
+        check
+        > verdict? p x6
+        > reply c7 DEADLINE_EXCEEDED
+        tell p x6 c8 abort
+        > reply c8 accepted
+        > start p for c6
+        > propose resolve p 1
+        ",
+    );
+}
+
+#[test]
+fn a_call_keeps_its_place_behind_recorded_turns_that_end() {
+    check(
+        "
+        call p 1 c1
+        > start p 1
+        record p 1
+        > propose record p 1
+        call p 2 c2
+        join p 3 c3 x5
+        wait 60
+        end p 1
+        > start p 2
+        > propose turn p 1 ok
+        record p 2
+        > propose record p 2
+        wait 60
+        end p 2
+        > start p 3
+        > propose turn p 2 ok
+        ",
+    );
+}
+
+#[test]
+fn a_client_gets_its_error_shortly_before_its_deadline() {
+    check(
+        "
+        call a 1 c1 until:500
+        > start a 1
+        begin a 1
+        > attempt t1
+        wait 470
+        end a 1 conflict
+        > reply c1 DEADLINE_EXCEEDED
+        ",
+    );
+}
+
+#[test]
+fn a_pause_is_waited_for_without_a_time_limit() {
+    check(
+        "
+        call a 1 c1 chain:w
+        > start a 1
+        begin a 1
+        > attempt t1
+        end a 1 conflict
+        wait 40000
+        > start a 1
+        begin a 1
+        > attempt t2
+        end a 1 paused
+        wait 900
+        wait 200
+        > start a 1
+        begin a 1
+        > attempt t3
+        end a 1 conflict
+        wait 100
+        > start a 1
+        ",
+    );
+}
+
+#[test]
+fn calls_of_transactions_need_no_permit() {
+    check_after(
+        &["limit turns_concurrent_max 1", BEGUN],
+        "
+        join p 2 c2 t1
+        > start p 2
+        join q 3 c3 t1
+        > start q 3
+        call r 4 c4
+        ",
+    );
+}
+
+#[test]
+fn a_deletion_ends_the_sends_of_earlier_parts_to_their_agent() {
+    check_after(
+        &["join p 1 c1 x5\nend p 1 send:p send:q\ncommit\njoin p 2 c2 x5\nend p 2 delete\ncommit"],
+        "
+        tell p x5 c3 c1,c2
+        > propose resolve p 2 (p +send) (p)
         ",
     );
 }
@@ -405,4 +511,26 @@ fn a_refusal_follows_the_turns_whose_effects_it_has_read() {
         > propose accept re2 9; turn re1 10 ok; resolve a 0 (re1); turn a 1 NO
         ",
     );
+}
+
+/// Plants the bugs in another process, because other tests run in this one.
+#[test]
+fn scripts_find_the_planted_bugs_that_simulations_rarely_reach() {
+    let tests: [(Bug, fn()); 4] = [
+        (Bug::ResolvedWithoutLog, a_leader_that_knows_no_part_acknowledges_only_through_its_log),
+        (Bug::VerdictWithoutLog, an_abort_is_presumed_only_through_the_log),
+        (Bug::TransactionOvertakes, a_commit_follows_the_earlier_operations_of_all_its_agents),
+        (Bug::RefusalOvertakes, a_refusal_follows_the_turns_whose_effects_it_has_read),
+    ];
+    let (variable, name) = ("AFDG_PLANTS_BUGS", std::thread::current().name().unwrap().to_owned());
+    if std::env::var_os(variable).is_none() {
+        let mut process = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = process.args(["--exact", &name]).env(variable, "1").output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        return assert!(printed.contains(" 1 passed") || !planted::BUILT_IN, "{printed}");
+    }
+    for (bug, test) in tests {
+        planted::plant(bug);
+        assert!(std::panic::catch_unwind(test).is_err(), "{} is not found", bug.name());
+    }
 }

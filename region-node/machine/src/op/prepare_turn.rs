@@ -26,6 +26,10 @@ impl PrepareTurn {
         if has_refusals && refusals::contains(rows, &self.agent, term)? {
             return Ok(OpOutcome::RefusedBase);
         }
+        if !parts::may_be_next(rows, &self.agent, self.number, &self.part)? {
+            refusals::put(rows, &self.agent, term);
+            return Ok(OpOutcome::RefusedOccupied);
+        }
         parts::put(rows, &self.agent, self.number, &self.part)?;
         Ok(OpOutcome::Recorded)
     }

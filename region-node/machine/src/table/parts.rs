@@ -52,6 +52,19 @@ pub fn any(rows: &dyn Rows, agent: &AgentRef) -> Result<bool, RowsError> {
     Ok(rows.get(&put_numbered(PARTS, agent, 0))?.is_some())
 }
 
+/// Returns `true` if the part is the agent's first one, or follows one of its attempt.
+pub(crate) fn may_be_next(
+    rows: &dyn Rows,
+    agent: &AgentRef,
+    number: u64,
+    part: &Part,
+) -> Result<bool, RowsError> {
+    let Some(previous) = number.checked_sub(1) else { return Ok(true) };
+    let key = put_numbered(PARTS, agent, previous);
+    let Some(value) = rows.get(&key)? else { return Ok(false) };
+    Ok(read(&key, &value)?.2.attempt.id == part.attempt.id)
+}
+
 pub(crate) fn put(
     rows: &mut dyn RowsMut,
     agent: &AgentRef,

@@ -57,7 +57,7 @@ fn accepted() -> AcceptedSend {
     }
 }
 
-fn outgoing() -> OutgoingSend {
+pub fn outgoing() -> OutgoingSend {
     OutgoingSend {
         to: bob(),
         message_id: lasting_id(),

@@ -25,4 +25,5 @@ mod scripts_schedules;
 mod scripts_sends;
 mod shifts;
 mod subscriptions;
+mod transactions;
 mod waits;

@@ -19,6 +19,8 @@ import { millisecondsOf } from "./payloads.js";
 import { storedShapes } from "./stored.js";
 
 const PROTOCOL = 1;
+/** Older nodes refuse this version, and would ignore the option. */
+const PROTOCOL_WITH_TRANSACTIONS = 2;
 export const SDK = "typescript 0.1.3";
 
 /** One version of a type that this worker runs. */
@@ -51,7 +53,9 @@ export class Catalog {
   }
 
   hello(): Message {
-    const hello = { protocol: PROTOCOL, sdk: SDK, messages: this.messages.shapes, types: this.types };
+    const hasTransactions = this.methods.some(({ method, hosted }) => hosted && method.options.transaction);
+    const protocol = hasTransactions ? PROTOCOL_WITH_TRANSACTIONS : PROTOCOL;
+    const hello = { protocol, sdk: SDK, messages: this.messages.shapes, types: this.types };
     return ["hello", { ...hello, has_stop_hooks: this.hooks.hasStopHooks, overlaps: true }];
   }
 
@@ -136,6 +140,7 @@ export class Catalog {
         response: message("response", method.response),
         read_only: readOnly || stream,
         streams: stream,
+        transaction: method.options.transaction ?? false,
         subscribe: subscribe && {
           topic: subscribe.topic,
           format: subscribe.format,

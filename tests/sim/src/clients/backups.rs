@@ -22,6 +22,7 @@ pub(super) struct Backup {
     published: Published,
     /// With all trips that were planned before the backup ended.
     trips: Trips,
+    began_ns: u64,
 }
 
 impl Board {
@@ -43,6 +44,7 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
                 (shared.trips.followed.clone(), shared.trips.cursors.clone()),
             )
         };
+        let began_ns = board.events.now_ns();
         if board.stage() == Stage::Load
             && let Ok(manifest) = afdg_backup::create(&grid, &repository, false).await
             && board.stage() == Stage::Load
@@ -57,6 +59,7 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
                 alarms,
                 published,
                 trips,
+                began_ns,
             });
         }
     }
@@ -64,7 +67,8 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
 
 /// Takes the place of all clients in a new grid.
 pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
-    let Some(Backup { repository, manifest, kept, alarms, published, trips }) = board.lock().backup.take()
+    let Some(Backup { repository, manifest, kept, alarms, published, trips, began_ns }) =
+        board.lock().backup.take()
     else {
         return;
     };
@@ -92,6 +96,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
         let mut shared = board.lock();
         (shared.kept, shared.alarms, shared.is_restored, shared.stage) = (kept, alarms, true, Stage::Settle);
         shared.trips = trips;
+        shared.transactions.iter_mut().for_each(|transaction| *transaction = transaction.as_of(began_ns));
         let last = std::mem::replace(&mut shared.published, published);
         for (changelog, later) in shared.published.changelogs.iter_mut().zip(&last.changelogs) {
             changelog.add_sent_records_of(later);
@@ -103,6 +108,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
             Kind::Subscriptions => client.audit_subscriptions().await,
             Kind::Mirrors => client.audit_mirrors().await,
             Kind::Waits => client.audit_restored_trips().await,
+            Kind::Transactions => client.audit_lists().await,
             Kind::Deployments => {
                 if let Err(error) = client.audit_releases().await {
                     board.events.violation("restores", format_args!("{error:#}"));

@@ -15,7 +15,7 @@ use crate::{
     plan::Plan,
     travel::Agency,
 };
-use afdg_tests::checkout::Ledger;
+use afdg_tests::{checkout::Ledger, serializability::Transaction};
 use afdg_types::Slot;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
@@ -53,6 +53,8 @@ pub(super) struct Shared {
     pub alarms: Vec<alarms::Set>,
     pub published: topics::Published,
     pub trips: waits::Trips,
+    /// The requests to lists that have ended for their clients.
+    pub transactions: Vec<Transaction>,
     /// Number of seeks of the subscription that may have taken effect.
     pub seeks: usize,
     /// The nodes whose last program has only the first version of the agent types.

@@ -18,6 +18,7 @@ mod repairs;
 mod shopping;
 mod subscriptions;
 mod topics;
+mod transactions;
 mod waits;
 
 pub use board::{Board, Stage};
@@ -53,6 +54,7 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board) {
             Kind::Waits => client.use_waits(operator(1)).boxed(),
             Kind::Drafts => client.use_drafts(operator(1)).boxed(),
             Kind::Deployments => client.use_deployments(operator(1)).boxed(),
+            Kind::Transactions => client.use_transactions(operator(1)).boxed(),
             Kind::Counters
             | Kind::Readers
             | Kind::Transfers

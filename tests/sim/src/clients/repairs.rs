@@ -51,6 +51,7 @@ impl Client {
             let counts = join_all((0..COUNTERS).map(|number| self.await_count(number, Op::Get))).await;
             check_counts(&counts, &aftermath, &lost.lock())?;
             self.check_writable(&counts).await?;
+            self.await_free_lists().await;
             while aftermath.has_all_nodes && !operator.clone().check_settled().await {
                 sleep(LOOK_EVERY).await;
             }

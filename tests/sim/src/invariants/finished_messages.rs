@@ -17,6 +17,8 @@ pub fn check(rows: &dyn Rows, is_restored: bool) -> Result<()> {
         let (what, agent) = match BackupRow::decode(&key, &value) {
             Ok(BackupRow::Step { key, .. }) => ("a step", key.agent),
             Ok(BackupRow::RecordedTurn { agent, .. }) => ("a recorded turn", agent),
+            Ok(BackupRow::Part { agent, .. }) => ("a part", agent),
+            Ok(BackupRow::Decision { root, .. }) => ("a decision", root),
             Ok(BackupRow::Inbox { agent, .. } | BackupRow::Outbox { agent, .. }) => ("a send", agent),
             Ok(BackupRow::DeadLetter { agent, .. }) if agent.agent_type() == meter::TYPE => continue,
             Ok(BackupRow::DeadLetter { agent, .. }) => ("a dead letter", agent),

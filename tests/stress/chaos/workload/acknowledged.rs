@@ -1,6 +1,8 @@
 //! Records the writes that the grid has acknowledged so far. The final grid and each later backup must contain them.
 
-use super::{Workloads, bank, python::Highest, records::Published, search, workflows::Known};
+use super::{
+    Workloads, bank, python::Highest, records::Published, search, transactions::Ended, workflows::Known,
+};
 use crate::chaos::caller::Caller;
 use afdg_tests::client::Client;
 use anyhow::{Context, Result, ensure};
@@ -10,6 +12,7 @@ pub struct Acknowledged {
     bank: bank::Acknowledged,
     python: Highest,
     records: Published,
+    transactions: Ended,
     workflows: Known,
 }
 
@@ -18,7 +21,8 @@ impl Acknowledged {
         let bank = bank::Acknowledged::of(&all.bank).await;
         let (python, records, workflows) =
             (all.python.highest(), all.records.published(), all.workflows.known());
-        Self { bank, python, records, workflows }
+        let transactions = all.transactions.ended_before(all.caller.now());
+        Self { bank, python, records, transactions, workflows }
     }
 
     /// Checks a grid into which a backup was restored.
@@ -35,6 +39,7 @@ impl Acknowledged {
     pub(super) async fn audit(self, caller: &Caller) -> Result<()> {
         let noted = self.records.audit(caller).await.context("the subscription")?;
         search::audit(caller, &noted).await.context("the index")?;
+        self.transactions.audit(caller).await.context("the transactions")?;
         self.workflows.audit(caller).await.context("the workflows")
     }
 }

@@ -9,6 +9,7 @@ mod records;
 mod register;
 mod retry;
 mod search;
+mod transactions;
 mod workflows;
 
 pub use acknowledged::Acknowledged;
@@ -44,6 +45,7 @@ pub struct Workloads {
     pub python: python::Counters,
     pub progress: Progress,
     records: Records,
+    transactions: transactions::Transactions,
     workflows: Workflows,
     has_python: bool,
 }
@@ -59,10 +61,11 @@ enum Kind {
     Records,
     Search,
     Workflows,
+    Transactions,
 }
 
 /// Each workload, its number of clients, and their pauses as a multiple of [`THINK_MS`].
-const CLIENTS: [(Kind, usize, u64); 9] = [
+const CLIENTS: [(Kind, usize, u64); 10] = [
     (Kind::Register, 4, 1),
     (Kind::Counter, 4, 1),
     (Kind::List, 4, 1),
@@ -72,6 +75,7 @@ const CLIENTS: [(Kind, usize, u64); 9] = [
     (Kind::Records, 2, 5),
     (Kind::Search, 1, 10),
     (Kind::Workflows, 3, 8),
+    (Kind::Transactions, 4, 2),
 ];
 
 /// One client.
@@ -105,7 +109,13 @@ impl Client {
 
 impl Workloads {
     pub fn new(caller: Caller, has_python: bool) -> Self {
-        let successes = [records::BATCHES, search::SEARCHES, workflows::COMPLETED, workflows::TIMED_OUT];
+        let successes = [
+            records::BATCHES,
+            search::SEARCHES,
+            workflows::COMPLETED,
+            workflows::TIMED_OUT,
+            transactions::COMMITTED,
+        ];
         Self {
             caller,
             registers: Book::new(register::LIMITS),
@@ -116,6 +126,7 @@ impl Workloads {
             python: python::Counters::new(),
             progress: Progress::new(successes.into_iter().chain(has_python.then_some(python::ADDITIONS))),
             records: Records::new(),
+            transactions: Default::default(),
             workflows: Workflows::new(),
             has_python,
         }
@@ -152,6 +163,7 @@ impl Workloads {
                 Kind::Records => records::call(&self, &mut client).await,
                 Kind::Search => search::call(&self, &mut client).await,
                 Kind::Workflows => workflows::call(&self, &mut client).await,
+                Kind::Transactions => transactions::call(&self, &mut client).await,
             }
             let think = slowness * client.random.random_range(THINK_MS);
             tokio::time::sleep(Duration::from_millis(think)).await;

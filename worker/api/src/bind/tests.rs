@@ -230,7 +230,7 @@ fn a_bad_hello_is_refused_before_it_is_used() {
     let versions =
         (1..=17).map(|version| changed(&[("/types/0/version", json!(version))])["types"][0].take());
     assert_refused(&[
-        ("/protocol", json!(2), "speaks version 2 of the worker protocol"),
+        ("/protocol", json!(3), "speaks version 3 of the worker protocol"),
         ("/types/0/methods/0/request", json!(4), "Add: the hello lacks message 4"),
         ("/types/0/methods/0/response", json!(4), "Add: the hello lacks message 4"),
         ("/types/0/publishes/0", json!(4), "the hello lacks message 4"),

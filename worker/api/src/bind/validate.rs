@@ -14,7 +14,7 @@ struct Validator<'a> {
 }
 
 pub(crate) fn validate(hello: &Hello) -> Result<(), ApiError> {
-    if hello.protocol != PROTOCOL {
+    if !(1..=PROTOCOL).contains(&hello.protocol) {
         return Err(ApiError::new(format!(
             "the SDK {:?} speaks version {} of the worker protocol, but this program speaks version {PROTOCOL}; install the \
              same release of both",

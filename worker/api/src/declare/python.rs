@@ -9,6 +9,7 @@ use crate::{
     text::{comment, doc_lines, is_identifier, quoted},
 };
 use afdg_agent_build::reading::AgentType;
+use afdg_agent_build::reading::is_transaction;
 use heck::{ToLowerCamelCase, ToSnakeCase};
 use prost_reflect::{
     EnumDescriptor, FieldDescriptor, MessageDescriptor, MethodDescriptor, ServiceDescriptor,
@@ -138,9 +139,10 @@ impl Printer {
             signature = format!("    async def {name}(\n{lines}    ) -> {returned}:");
         }
         format!(
-            "    @afdg.method(name={}{})\n{signature}\n{}        raise NotImplementedError\n",
+            "    @afdg.method(name={}{}{})\n{signature}\n{}        raise NotImplementedError\n",
             quoted(method.name()),
             if is_read_only { ", read_only=True" } else { "" },
+            if is_transaction(method) { ", transaction=True" } else { "" },
             docstring("        ", &doc(&method.parent_file(), method.path()), ""),
         )
     }

@@ -9,6 +9,7 @@ use crate::{
     text::{doc_lines, is_identifier, quoted},
 };
 use afdg_agent_build::reading::AgentType;
+use afdg_agent_build::reading::is_transaction;
 use heck::ToLowerCamelCase;
 use prost_reflect::{EnumDescriptor, FieldDescriptor, MessageDescriptor, ServiceDescriptor};
 
@@ -79,6 +80,7 @@ impl Printer {
             } else if options.methods.get(method.name()).is_some_and(|options| options.read_only) {
                 parts.push("readOnly: true".to_owned());
             }
+            parts.extend(is_transaction(&method).then(|| "transaction: true".to_owned()));
             methods += &jsdoc("  ", &doc(&method.parent_file(), method.path()));
             methods += &format!("  {key}: {{\n    {},\n  }},\n", parts.join(",\n    "));
         }

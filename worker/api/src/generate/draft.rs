@@ -115,10 +115,12 @@ fn methods_of<'a>(versions: &[Owner<'a>]) -> impl Iterator<Item = (Owner<'a>, &'
 
 /// Returns the findings for methods that are of another kind in an older version. A file can only say one.
 fn changed_methods(versions: &[Owner<'_>]) -> Vec<String> {
-    let kind = |method: &MethodShape| match (method.streams, method.read_only) {
-        (true, _) => "streams",
-        (false, true) => "is read-only",
-        (false, false) => "may write",
+    let kind = |method: &MethodShape| match (method.streams, method.read_only, method.transaction) {
+        (true, ..) => "streams",
+        (false, true, false) => "is read-only",
+        (false, true, true) => "is a read-only transaction",
+        (false, false, false) => "may write",
+        (false, false, true) => "is a transaction",
     };
     let mut findings = Vec::new();
     for (newest, method) in methods_of(versions) {

@@ -56,6 +56,9 @@ pub(super) fn service(shape: &TypeShape, methods: &[&MethodShape], service: &Ser
         if method.read_only && !method.streams {
             options += &format!("    option {} = true;\n", option("read_only", package));
         }
+        if method.transaction {
+            options += &format!("    option {} = true;\n", option("transaction", package));
+        }
         if let Some(subscribe) = &method.subscribe {
             let value = subscribe_options(subscribe);
             options += &format!("    option {} = {value};\n", option("subscribe", package));

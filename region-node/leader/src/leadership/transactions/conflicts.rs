@@ -3,7 +3,7 @@
 //! | a call finds | result |
 //! | --- | --- |
 //! | its own transaction, a younger one, or a turn that is not recorded | it waits |
-//! | a recorded turn | it waits for [`PATIENCE`] |
+//! | a recorded turn | it waits for [`PATIENCE`] for each one |
 //! | an older transaction | conflict |
 //!
 //! This is wait-die (D. Rosenkrantz, R. Stearns, P. Lewis: "System Level Concurrency Control for Distributed Database
@@ -14,6 +14,7 @@ use crate::{
     agents::RunningTurn,
     input::{RunFailure, TurnEnd},
     leadership::{Leadership, operators::cancelled},
+    overlay::TurnNumber,
     transactions::Timer,
 };
 use afdg_types::{
@@ -27,6 +28,8 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// The longest backoff of a root. The actual one is random, and at least [`BACKOFF_MIN`].
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(100));
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
+/// The backoff after an obstacle that only an operator removes.
+const LONG_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<R> Leadership<R> {
     /// Applies the rules to the calls that wait for an agent, after one has arrived or the agent has changed hands.
@@ -43,9 +46,14 @@ impl<R> Leadership<R> {
                     conflict(format!("an older transaction of {} holds {agent}", holder.root)),
                 );
             }
-        } else if view.running().is_some_and(|turn| turn.is_recorded) {
+        } else if let Some(turn) = view.running().filter(|turn| turn.is_recorded) {
             for call in view.queue().filter(|message| message.attempt().is_some()) {
-                self.transactions.timers.set_patience(self.now.elapsed() + PATIENCE, agent, call.id);
+                self.transactions.timers.set_patience(
+                    self.now.elapsed() + PATIENCE,
+                    agent,
+                    call.id,
+                    turn.number,
+                );
             }
         }
     }
@@ -54,16 +62,18 @@ impl<R> Leadership<R> {
         while let Some((agent, timer)) = self.transactions.timers.take_due(self.now.elapsed()) {
             match timer {
                 Timer::Backoff => self.start_next(&agent),
-                Timer::Patience(id) => self.end_patience(&agent, id),
+                Timer::Patience(id, turn) => self.end_patience(&agent, id, turn),
             }
         }
     }
 
-    fn end_patience(&mut self, agent: &AgentRef, id: MessageId) {
+    fn end_patience(&mut self, agent: &AgentRef, id: MessageId, number: TurnNumber) {
         let running = self.agents.view(agent).and_then(|view| view.running());
-        let Some(method) = running.filter(|turn| turn.is_recorded).map(|turn| turn.message.method.clone())
+        let Some(method) =
+            running.filter(|turn| turn.number == number).map(|turn| turn.message.method.clone())
         else {
-            return;
+            // The queue moves, so the call keeps its place.
+            return self.settle_conflicts(agent);
         };
         for call in self.agents.remove_joining(agent, |other, _| other == id) {
             afdg_types::sometimes!("transaction: meets a recorded turn");
@@ -91,17 +101,35 @@ impl<R> Leadership<R> {
         retries.conflicts += 1;
         retries.cause.clone_from(&obstacle.message);
         let range_us = (BACKOFF.pause(retries.conflicts) - BACKOFF_MIN).as_micros() as u64;
-        retries.not_before = now + BACKOFF_MIN + Duration::from_micros(random % range_us);
-        let (not_before, is_late) =
-            (retries.not_before, now >= retries.since + Duration::from_millis(TRANSACTION_RETRY_MS_MAX));
-        let explanation = retries.explain();
-
-        let lasting = obstacle.metadata.get(CAUSE).and_then(|cause| Reason::from_text(cause));
-        let error = match lasting.filter(|reason| matches!(reason, Reason::Paused | Reason::DiskFull)) {
+        let cause = obstacle
+            .metadata
+            .get(CAUSE)
+            .and_then(|cause| Reason::from_text(cause))
+            .unwrap_or(obstacle.reason);
+        let lasting = Some(cause).filter(|cause| matches!(cause, Reason::Paused | Reason::DiskFull));
+        let backoff = if lasting.is_some() { LONG_BACKOFF } else { BACKOFF_MIN };
+        retries.not_before = now + backoff + Duration::from_micros(random % range_us);
+        // The time limit ends cycles. As for an ordinary call, an obstacle that can't be one is waited for.
+        if !matches!(
+            cause,
+            Reason::TransactionConflict | Reason::DeadlineExceeded | Reason::DeadlineOutcomeUnknown
+        ) {
+            retries.counted_since = retries.not_before;
+        }
+        let (not_before, explanation) = (retries.not_before, retries.explain());
+        let is_late = now >= retries.counted_since + Duration::from_millis(TRANSACTION_RETRY_MS_MAX);
+        // A client learns the cause only if the error leaves a little before its deadline.
+        let last_start = not_before + ((now - retries.since) / 10).min(PATIENCE);
+        let is_hopeless = turn.message.deadline.is_some_and(|deadline| deadline <= last_start);
+        let error = match lasting {
             _ if self.callers.is_being_cancelled(turn.message.id) => cancelled(),
             // The client would get these errors of the root at once too.
             Some(reason) if has_client => {
                 return self.reject(agent, &turn.message, GridError::new(reason, obstacle.message));
+            }
+            _ if is_hopeless => {
+                let text = format!("no time is left before the deadline; {explanation}");
+                return self.reject(agent, &turn.message, GridError::new(Reason::DeadlineExceeded, text));
             }
             _ if is_late && !has_client => conflict(explanation),
             _ => {

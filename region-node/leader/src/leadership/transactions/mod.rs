@@ -8,10 +8,12 @@
 //! | `roots` | an attempt begins, and is committed or aborted; participants ask for its verdict |
 //! | `parts` | a called turn holds its agent, and ends as a part |
 //! | `resolution` | a participant learns the verdict, and its parts take effect or are dropped |
+//! | `reads` | a read waits for parts |
 //! | `conflicts` | which calls wait, and when a root runs again |
 
 mod conflicts;
 mod parts;
+mod reads;
 mod resolution;
 mod roots;
 

@@ -9,6 +9,7 @@ use crate::{
         decision::{Changes, Decision},
         output::{Output, to_change, to_outgoing},
         turns::Concluded,
+        views::message_view,
     },
     message::Message,
     overlay::Overlay,
@@ -169,6 +170,7 @@ impl<R> Leadership<R> {
             part: Part { attempt: attempt.clone(), id: part.id, effects: part.effects.clone() },
         });
         hold.add_part(part);
+        hold.last_call = Some(message_view(&turn.message));
         match op {
             Some(op) => {
                 if planted(Bug::AnswerBeforePart) {

@@ -59,9 +59,10 @@ pub(super) struct TakenOver {
 }
 
 impl<R> Leadership<R> {
-    /// Lets the agents that are held for long ask their roots.
+    /// Lets the agents that are held for long ask their roots, and ends the reads that have waited for too long.
     pub(in crate::leadership) fn check_holds(&mut self) {
         self.ask_roots(self.now.elapsed().saturating_sub(ASK_AFTER));
+        self.reads.agents_behind_parts().iter().for_each(|agent| self.wake_reads(agent));
     }
 
     pub(super) fn ask_roots(&mut self, held_since: Duration) {
@@ -150,12 +151,13 @@ impl<R> Leadership<R> {
         }
         if stored > 0 || reply.is_some() {
             if !taken.committed.is_empty() {
-                self.transactions.holds.begin_resolution(agent);
+                self.transactions.holds.begin_resolution(agent, attempt);
             }
             let op = ResolveTurns { agent: agent.clone(), stored, parts: std::mem::take(&mut taken.effects) };
             let resolution = Resolution { parts: std::mem::take(&mut taken.committed), reply };
             self.push_with_aftermath(Op::ResolveTurns(op), Then::Resolved(resolution), taken);
         }
+        self.wake_reads(agent);
         self.start_next(agent);
     }
 
@@ -184,7 +186,11 @@ impl<R> Leadership<R> {
         taken: &mut TakenOver,
     ) {
         let before = taken.effects.len();
-        for HeldPart { id, effects, writes, handled, .. } in parts {
+        let deletes = |part: &HeldPart| {
+            listed.contains(&part.id) && part.effects.as_ref().is_some_and(|one| one.is_deletion)
+        };
+        let last_deletion = parts.iter().rposition(deletes).unwrap_or(0);
+        for (position, HeldPart { id, effects, writes, handled, .. }) in parts.into_iter().enumerate() {
             let Some(effects) =
                 effects.filter(|_| listed.contains(&id) || planted(Bug::UnlistedPartsApplied))
             else {
@@ -192,6 +198,8 @@ impl<R> Leadership<R> {
             };
             let PostponedEffects { changes, mut sends, schedules, records, copies, is_deletion, origin } =
                 *effects;
+            // A deletion ends the agent's sends to itself, and finds only those that are committed.
+            sends.retain(|send| position >= last_deletion || send.to != *agent);
             let publications = self.place_postponed(agent, records, &mut sends);
             sends.iter_mut().for_each(|send| send.sent_ms = self.now.wall_ms());
             let number = self.agents.next_turn();
@@ -244,6 +252,7 @@ impl<R> Leadership<R> {
     ) {
         if let Some(part) = resolution.parts.first() {
             self.transactions.holds.end_resolution(&part.effects.agent);
+            self.wake_reads(&part.effects.agent);
         }
         self.parts_committed(resolution.parts, first_sends);
         if let Some((to, response)) =

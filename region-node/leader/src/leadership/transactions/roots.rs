@@ -49,14 +49,19 @@ pub(crate) struct CommittedTransaction {
 impl<R> Leadership<R> {
     /// A turn of a marked method is about to make its first call.
     pub(in crate::leadership) fn begin_attempt(&mut self, agent: &AgentRef, number: TurnNumber) {
-        let [high, low] = [(); 2].map(|()| self.agents.next_turn()).map(|number| self.seed_of(number));
-        let id = MessageId::from_router(self.now.wall_ms(), u128::from(high) << 64 | u128::from(low));
+        let id = self.new_message_id();
         let Some(turn) = self.agents.running(agent, number) else { return };
         let attempt = Arc::new(Attempt { id, root: agent.clone(), age: turn.message.age(self.now) });
         turn.transaction = Some(Box::new(Membership::new(Arc::clone(&attempt))));
         self.transactions.attempts.begin(id, number, self.now.elapsed());
         self.effects.push(Effect::AttemptBegun { turn: number, attempt });
         self.settle_conflicts(agent);
+    }
+
+    /// Returns a random id.
+    pub(in crate::leadership) fn new_message_id(&mut self) -> MessageId {
+        let [high, low] = [(); 2].map(|()| self.agents.next_turn()).map(|number| self.seed_of(number));
+        MessageId::from_router(self.now.wall_ms(), u128::from(high) << 64 | u128::from(low))
     }
 
     /// Stops the attempts that have exceeded their time limit.
@@ -76,7 +81,9 @@ impl<R> Leadership<R> {
         end: TurnEnd,
         obstacle: Option<GridError>,
     ) {
-        if let Some(obstacle) = obstacle.or_else(|| gap_in(turn.listed())) {
+        // A call gets this error, but a send has to wait.
+        let full_disk = self.admission.disk_full().filter(|_| end.needs_space && turn.message.send.is_some());
+        if let Some(obstacle) = obstacle.or_else(|| gap_in(turn.listed())).or_else(|| full_disk.cloned()) {
             self.abort(attempt.id);
             return self.retry_root(agent, turn, end, obstacle);
         }
@@ -185,6 +192,7 @@ impl<R> Leadership<R> {
         self.transactions.attempts.end(attempt);
         // Before the reply, so that the caller's next transaction finds the participants free.
         if let Some(decision) = decision {
+            afdg_types::sometimes!("transaction: is decided");
             self.announce(root.effects.agent.clone(), decision);
         }
         self.tell(readers, attempt, &Verdict::Committed(Vec::new()));

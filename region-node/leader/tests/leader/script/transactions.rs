@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `begin AGENT ID` | the turn is a root, and wants to make its first call; its attempts are named `t1`, `t2` and so on |
 //! | `join AGENT ID CALLER ATTEMPT` | a call in a transaction; `xN` is an attempt of another region that has begun at `N` ms |
-//! | `end ... [got:CALLER] [changed:AGENT] [saw:AGENT] [conflict]` | the turn lists this answer, or a part in another region |
+//! | `end ... [got:CALLER] [changed:AGENT] [saw:AGENT] [conflict] [paused]` | the turn lists this answer, or a part in another region |
 //! | `inquire AGENT ATTEMPT CALLER` | a participant asks the root |
 //! | `tell AGENT ATTEMPT CALLER abort\|PARTS` | the verdict arrives; `PARTS` are callers, whose answers it lists |
 //! | `learn AGENT ATTEMPT abort\|nothing\|PARTS` | the root has answered |
@@ -48,6 +48,10 @@ impl Known {
         let listed = match words {
             ["conflict"] => {
                 return failure.replace(RunFailure::Stopped(conflict("it has met another"))).is_none();
+            }
+            ["paused"] => {
+                let error = conflict("its participant is paused").with(transactions::CAUSE, "PAUSED");
+                return failure.replace(RunFailure::Stopped(error)).is_none();
             }
             ["got", client] => self.answer(client).parts.clone(),
             [how @ ("changed" | "saw"), key] => {
