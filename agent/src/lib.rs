@@ -22,6 +22,8 @@
 //! #   async fn get_balance(&self, _: &mut Context, _: GetBalanceRequest) -> Result<Balance, AgentError> { todo!() }
 //! #   async fn transfer(&self, _: &mut Context, _: TransferRequest) -> Result<TransferResponse, AgentError> { todo!() }
 //! #   async fn deposit_and_publish(&self, _: &mut Context, _: DepositRequest) -> Result<Balance, AgentError> { todo!() }
+//! #   async fn transfer_atomically(&self, _: &mut Context, _: TransferRequest) -> Result<TransferResponse, AgentError> { todo!() }
+//! #   async fn get_total(&self, _: &mut Context, _: GetTotalRequest) -> Result<Balance, AgentError> { todo!() }
 //! }
 //!
 //! /// For the binary: `NativeHost::new().with(account())`.

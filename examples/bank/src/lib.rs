@@ -170,7 +170,7 @@ mod tests {
             .filter(|method| method.read_only)
             .map(|method| &*method.name)
             .collect();
-        assert_eq!((description.methods.len(), read_only), (5, vec!["GetBalance"]));
+        assert_eq!((description.methods.len(), read_only), (7, vec!["GetBalance", "GetTotal"]));
         assert!(description.methods.iter().all(|method| method.key_field == Some(1)));
         let holds = |text: &[u8]| description.descriptors.windows(text.len()).any(|part| part == text);
         assert!(holds(b"bank/v1/bank.proto") && holds(b"afdg/options.proto"));

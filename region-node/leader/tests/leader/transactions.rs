@@ -515,8 +515,25 @@ fn a_refusal_follows_the_turns_whose_effects_it_has_read() {
 
 /// Plants the bugs in another process, because other tests run in this one.
 #[test]
-fn scripts_find_the_planted_bugs_that_simulations_rarely_reach() {
-    let tests: [(Bug, fn()); 4] = [
+fn the_scripts_find_the_planted_bugs() {
+    let tests: [(Bug, fn()); 12] = [
+        (
+            Bug::AnswerBeforePart,
+            a_participant_answers_once_its_part_is_stored_and_is_free_before_that_takes_effect,
+        ),
+        (
+            Bug::RefusalReleases,
+            a_refusal_holds_its_agent_too_and_ends_the_transaction_if_it_has_changed_others,
+        ),
+        (Bug::UnlistedPartsApplied, only_the_listed_parts_take_effect),
+        (Bug::PartsForgotten, a_new_leader_holds_the_agent_and_asks_until_it_knows),
+        (Bug::PartsTimeOut, a_new_leader_holds_the_agent_and_asks_until_it_knows),
+        (Bug::ReadIgnoresParts, a_read_waits_until_the_parts_have_taken_effect),
+        (
+            Bug::ResolveBeforeCommit,
+            a_decision_is_announced_after_its_commit_and_kept_until_it_is_acknowledged,
+        ),
+        (Bug::GapInParts, a_root_runs_again_if_a_turn_has_read_an_unlisted_part),
         (Bug::ResolvedWithoutLog, a_leader_that_knows_no_part_acknowledges_only_through_its_log),
         (Bug::VerdictWithoutLog, an_abort_is_presumed_only_through_the_log),
         (Bug::TransactionOvertakes, a_commit_follows_the_earlier_operations_of_all_its_agents),
