@@ -94,7 +94,7 @@ def actions_and_waits_fail_at_once_with_advice(case):
         for steps in [[adding(other), step], [adding(other, step)]]:
             error = root.error(*steps, method="Transact")
             assert "Let a workflow call the transaction" in error["message"], (steps, error)
-    assert (counts(other), case.lines("action")) == ([0], [])
+    assert (other.run(["count"]), case.lines("action")) == ([0], [])
 
 
 def a_transaction_has_no_inner_turns_and_at_most_256_calls(case):

@@ -6,11 +6,13 @@ use afdg_proto::pb::admin::{
     ListBlockedAgentsRequest, agents_client::AgentsClient, describe_message_request::Message,
     messages_client::MessagesClient,
 };
+use afdg_proto::pb::v1::{CallRequest, grid_client::GridClient};
 use afdg_tests::{
     eventually,
     lists::v1::{Plan, Seen},
 };
 use anyhow::{Context, Result, ensure};
+use prost::Message as _;
 
 const ROOT: &str = "lists.v1.Left/root";
 const OTHER: &str = "lists.v1.Right/other";
@@ -68,10 +70,12 @@ async fn a_caller_and_the_timeline_name_the_holder_that_a_transaction_has_met() 
         let patient = grid.client.call_once::<_, Seen>(&path, younger.clone(), "patient");
         let impatient = async {
             eventually(async || {
-                let mut request = tonic::Request::new(append_to_both("impatient", OTHER));
-                request.set_timeout(std::time::Duration::from_secs(2));
+                let plan = append_to_both("impatient", OTHER);
+                let (agent, method, request) =
+                    (plan.agent(), plan.method.clone(), plan.encode_to_vec().into());
+                let call = CallRequest { agent, method, request, timeout_ms: 2_000, ..Default::default() };
                 let status =
-                    grid.client.request::<_, Seen>(&path, request).await.err().context("no conflict")?;
+                    GridClient::new(grid.client.channel()).call(call).await.err().context("no conflict")?;
                 ensure!(status.message().contains(&holder), "{status}");
                 Ok(())
             })
