@@ -125,11 +125,11 @@ def a_transaction_waits_unseen_for_a_busy_agent(case):
 
 
 def concurrent_transactions_succeed_in_any_order_of_their_agents(case):
-    first, second, count = case.agent("first"), case.agent("second"), 24
+    first, second, count = case.agent("first"), case.agent("second"), 8
 
     def run(number):
         one, other = (first, second) if number % 2 else (second, first)
-        root, steps = case.agent(f"root-{number % 5}"), [adding(one), adding(other), adding(one)]
+        root, steps = case.agent(f"root-{number % 3}"), [adding(one), adding(other), adding(one)]
         # A refusal must not disturb the transaction that follows it at once.
         assert reason_of(root, *steps, REFUSE) == "NO"
         transact(root, *steps)

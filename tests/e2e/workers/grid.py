@@ -88,6 +88,15 @@ def send_to_all(processes: list[psutil.Process], signal: Callable[[psutil.Proces
             signal(process)
 
 
+def kill_workers(grid: Grid, node: str, _: float) -> None:
+    send_to_all(workers_of(grid, node), psutil.Process.kill)
+
+
+def kill_node(grid: Grid, node: str, _: float) -> None:
+    grid.kill(node)
+    grid.start(node)
+
+
 def wait_for_exits(grid: Grid, what: str, processes: list[psutil.Process]) -> None:
     grid.wait(f"the end of {what}: {processes}", lambda: not any(map(is_alive, processes)))
 

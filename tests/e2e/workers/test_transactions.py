@@ -9,9 +9,16 @@ import pytest
 
 from support.ledger import assert_equal
 from workers.client import CallError, Client, Load
-from workers.grid import check_nothing_is_left, create_grid, metric, some_leader, wait_until_ready
+from workers.grid import (
+    check_nothing_is_left,
+    create_grid,
+    kill_node,
+    kill_workers,
+    metric,
+    some_leader,
+    wait_until_ready,
+)
 from workers.project import LANGUAGES, Project
-from workers.test_transfers import kill_node, kill_workers
 
 ACCOUNTS = 100
 FIRST_DEPOSIT = 1_000

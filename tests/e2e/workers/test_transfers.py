@@ -18,6 +18,8 @@ from workers.client import Client, Load
 from workers.grid import (
     check_nothing_is_left,
     create_grid,
+    kill_node,
+    kill_workers,
     send_to_all,
     some_leader,
     wait_until_ready,
@@ -123,17 +125,8 @@ class Bank:
         assert_equal("the balances", found, self._balances)
 
 
-def kill_workers(grid: Grid, node: str, _: float) -> None:
-    send_to_all(workers_of(grid, node), psutil.Process.kill)
-
-
 def stop_workers(grid: Grid, node: str, seconds: float) -> None:
     stop(workers_of(grid, node), seconds)
-
-
-def kill_node(grid: Grid, node: str, _: float) -> None:
-    grid.kill(node)
-    grid.start(node)
 
 
 def stop_node(grid: Grid, node: str, seconds: float) -> None:
