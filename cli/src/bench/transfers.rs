@@ -31,7 +31,7 @@ pub const ACCOUNTS_MIN: u64 = 2 * TAGS;
 /// So much that no transfer is refused.
 const FIRST_DEPOSIT: i64 = 1 << 40;
 
-/// How the two accounts of a transfer are chosen.
+/// The rule that selects the payer and the receiver of each transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pairs {
     Any,

@@ -1,4 +1,4 @@
-//! What operators see of a transaction, and how they end one.
+//! Tests that operators can list held agents, read conflicts in a timeline, and cancel a transaction.
 
 use super::{Lists, append_to_both};
 use afdg_proto::pb::admin::{

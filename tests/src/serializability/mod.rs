@@ -29,7 +29,7 @@ pub struct Transaction {
     pub sends: Vec<(String, u64)>,
 }
 
-/// What the client knows, and the time since which it does.
+/// A transaction's result as its client has seen it. The number is the time at which the answer arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Committed(u64),

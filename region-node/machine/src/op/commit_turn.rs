@@ -122,7 +122,7 @@ impl CommitTurn {
     }
 }
 
-/// What a turn changes besides its own message.
+/// A turn's changes of entities, and its sends, schedules and records. Its reply is not included.
 pub(crate) struct Effects<'a> {
     pub agent: &'a AgentRef,
     pub changes: &'a [RowChange],
