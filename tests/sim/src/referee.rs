@@ -17,6 +17,7 @@ use crate::{
         segment_files::Files,
         slot_owners::{SlotOwners, Step},
         state_machine_safety::StateMachineSafety,
+        two_phases::TwoPhases,
     },
     survivors::{Holdings, Survivors},
 };
@@ -58,6 +59,7 @@ struct Shared {
     filled_disks: BTreeSet<String>,
     owners: SlotOwners,
     moves: Moves,
+    transactions: TwoPhases,
     /// The last step of any shift, until the faults take it.
     shift_step: Option<(Step, Shift)>,
     /// Follows the counters until a disaster. `None` in other seeds.
@@ -104,6 +106,7 @@ impl Referee {
             filled_disks,
             owners: SlotOwners::new(),
             moves: Moves::default(),
+            transactions: TwoPhases::default(),
             shift_step: None,
             survivors: None,
             is_retired: false,
@@ -355,6 +358,9 @@ impl Referee {
         known.machine.applied(host, group, at, command, outcome, rows, &shared.events);
         if let Some(survivors) = &mut shared.survivors {
             survivors.reached(host, group, at.index, is_new.then_some(&known.machine));
+        }
+        if is_new {
+            shared.transactions.applied(known.machine.last_ops(), &shared.events);
         }
         if is_new && let Some(catalog) = known.machine.catalog() {
             shared.owners.catalog_applied(catalog, &shared.events);

@@ -9,6 +9,7 @@ pub use plans::Planner;
 pub use requests::Request;
 
 use afdg_agent::Call;
+use afdg_types::Reason;
 use prost::Message;
 use v1::Plan;
 
@@ -45,6 +46,13 @@ impl Plan {
     /// Returns the path of the turn's gRPC method.
     pub fn path(&self) -> String {
         format!("/{}/{}", self.agent_type(), self.method)
+    }
+
+    /// Returns `true` if the first turn is an ordinary one, and has failed because its transaction never got its agents, or
+    /// has come before the upgrade. `reason` and `message` are those of its error.
+    pub fn is_rejected_by(&self, reason: &str, message: &str) -> bool {
+        self.method == "Run"
+            && (reason == Reason::TransactionConflict.as_str() || message.contains("cluster upgrade"))
     }
 
     pub fn to_call<R: Message + Default>(&self) -> Call<R> {

@@ -76,7 +76,9 @@ impl Client {
 
     /// Sends a plan until its outcome is known, or the client abandons it.
     async fn transact(&self, plan: &Plan) -> Result<Transaction> {
-        let request = Request::new(plan, self.now_ns());
+        // No server gets the request within this step, so it follows all that have been answered in it.
+        let called = self.now_ns() + 1;
+        let (request, now) = (Request::new(plan, called), || self.now_ns().max(called));
         let is_send = plan.method == "Transact" && request.responds() && self.random(100) < SEND_PERCENT;
         let has_key = self.random(100) >= self.board.plan.keyless_percent;
         let key = if has_key { plan.number.to_string() } else { String::new() };
@@ -87,7 +89,7 @@ impl Client {
                 Attempt::Response(_) if is_send => return Ok(request.accepted()),
                 Attempt::Response(response) => Some(Ok(Seen::decode(response)?)),
                 Attempt::Refusal(error) => Some(Err(error.into())),
-                Attempt::Rejected => return Ok(request.rejected(self.now_ns())),
+                Attempt::Rejected => return Ok(request.rejected(now())),
                 Attempt::Nothing => None,
                 Attempt::Unknown => {
                     is_unknown = true;
@@ -97,10 +99,10 @@ impl Client {
             if let Some(answer) = answer {
                 self.board.events.note("client", format_args!("{} is answered {answer:?}", plan.number));
                 sometimes!("transactions committed", plan.method == "Transact" && answer.is_ok());
-                return request.answered(answer, self.now_ns());
+                return request.answered(answer, now());
             }
             if !has_key || self.random(100) < GIVE_UP_PERCENT {
-                return Ok(if is_unknown { request.unanswered() } else { request.rejected(self.now_ns()) });
+                return Ok(if is_unknown { request.unanswered() } else { request.rejected(now()) });
             }
             sleep(Duration::from_millis(20 + self.random(200))).await;
         }
@@ -132,12 +134,7 @@ impl Client {
     fn attempt_of(&self, plan: &Plan, error: CallError) -> Attempt {
         self.board.events.note("client", format_args!("{} hears {error}", plan.number));
         match error {
-            // An ordinary turn has called a transaction that never got its agents, or whose node has missed the upgrade.
-            CallError::Agent(error)
-                if plan.method == "Run"
-                    && (error.reason == Reason::TransactionConflict.as_str()
-                        || error.message.contains("cluster upgrade")) =>
-            {
+            CallError::Agent(error) if plan.is_rejected_by(&error.reason, &error.message) => {
                 Attempt::Rejected
             }
             CallError::Agent(_) => Attempt::Refusal(error),

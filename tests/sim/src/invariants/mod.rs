@@ -18,5 +18,6 @@ pub mod second_machine;
 pub mod segment_files;
 pub mod slot_owners;
 pub mod state_machine_safety;
+pub mod two_phases;
 pub mod unowned_rows;
 pub mod valid_rows;

@@ -11,7 +11,8 @@ use super::{
 use crate::events::Events;
 use afdg_catalog_machine::{CatalogMachine, CatalogState};
 use afdg_region_machine::{
-    Command, Op, Outcome, RegionMachine, Violation, op::ForgetIds, table::replies::TurnReply, validate,
+    Command, Op, OpOutcome, Outcome, RegionMachine, Violation, op::ForgetIds, table::replies::TurnReply,
+    validate,
 };
 use afdg_replication::{Position, RowStore};
 use afdg_types::{Rows, segments::CHUNKS, shift::Ownership};
@@ -39,14 +40,22 @@ impl Machine {
         }
     }
 
-    /// Applies a command and returns the outcome as text.
-    fn apply(&mut self, at: Position, command: &Bytes, rows: &mut Recording<'_>, events: &Events) -> String {
+    /// Applies a command and returns the outcome as text. Adds a region's operations to `ops`.
+    fn apply(
+        &mut self,
+        at: Position,
+        command: &Bytes,
+        rows: &mut Recording<'_>,
+        ops: &mut Vec<(Op, OpOutcome)>,
+        events: &Events,
+    ) -> String {
         match self {
             Self::Catalog(machine) => format!("{:?}", machine.apply(at.index, command, rows)),
             Self::Region(machine, forgotten) => {
                 let before = machine.ownership().cloned();
                 let outcome = machine.apply(at.term, command, rows);
-                if let (Ok(applied @ Outcome::Applied(_)), Ok(command)) = (&outcome, Command::decode(command))
+                if let (Ok(applied @ Outcome::Applied(outcomes)), Ok(command)) =
+                    (&outcome, Command::decode(command))
                 {
                     // Checked here, because clients notice only the few such entries that overwrite newer data.
                     if command.term != at.term {
@@ -60,9 +69,9 @@ impl Machine {
                     {
                         events.violation("unowned slots", format_args!("at {at:?}, {error}"));
                     }
-                    for op in command.ops {
+                    for op in &command.ops {
                         match op {
-                            Op::ForgetIds(op) => *forgotten = Some(op),
+                            Op::ForgetIds(op) => *forgotten = Some(op.clone()),
                             Op::FailAttempt(op) if is_final_refusal(&op.failure) => {
                                 let what = format_args!("a send to {} is not ended at {at:?}", op.agent);
                                 events.violation("final refusals", what);
@@ -70,6 +79,7 @@ impl Machine {
                             _ => {}
                         }
                     }
+                    ops.extend(command.ops.into_iter().zip(outcomes.iter().cloned()));
                 }
                 format!("{outcome:?}")
             }
@@ -87,6 +97,7 @@ pub struct SecondMachine {
     rows: RowMap,
     reached: Option<u64>,
     outcomes: BTreeMap<u64, u64>,
+    last_ops: Vec<(Op, OpOutcome)>,
     /// The [`digest`] of the rows after each entry, by index.
     digests: BTreeMap<u64, u64>,
 }
@@ -99,6 +110,7 @@ impl SecondMachine {
             rows: BTreeMap::new(),
             reached: None,
             outcomes: BTreeMap::new(),
+            last_ops: Vec::new(),
             digests: BTreeMap::new(),
         }
     }
@@ -121,6 +133,11 @@ impl SecondMachine {
     pub fn forgotten(&self) -> Option<&ForgetIds> {
         let Machine::Region(_, forgotten) = &self.machine else { return None };
         forgotten.as_ref()
+    }
+
+    /// Returns the operations of a region's last entry, with their outcomes.
+    pub fn last_ops(&self) -> &[(Op, OpOutcome)] {
+        &self.last_ops
     }
 
     /// Returns `true` if no replica has applied this entry yet.
@@ -161,10 +178,11 @@ impl SecondMachine {
 
     fn go_on(&mut self, at: Position, command: Option<&Bytes>, events: &Events) {
         self.reached = Some(at.index);
+        self.last_ops.clear();
         let mut digest = self.digest_at(at);
         if let Some(command) = command {
             let mut rows = Recording::new(&mut self.rows);
-            let outcome = self.machine.apply(at, command, &mut rows, events);
+            let outcome = self.machine.apply(at, command, &mut rows, &mut self.last_ops, events);
             let changes = rows.into_changes();
             self.outcomes.insert(at.index, xxh3_64(outcome.as_bytes()));
             digest = digest_after(digest, &changes);

@@ -9,7 +9,7 @@ use afdg_tests::{
     },
     serializability::{self, Lists, Transaction},
 };
-use afdg_types::{CallError, Reason};
+use afdg_types::CallError;
 use anyhow::{Result, bail};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
@@ -72,12 +72,7 @@ async fn transact(all: &Workloads, client: &mut Client) -> Result<Transaction> {
             .await;
         let Called { ended, outcome, .. } = attempt;
         match outcome {
-            // An ordinary turn has called a transaction that never got its agents, or that has come before the upgrade.
-            Outcome::Answered(Err(error))
-                if plan.method == "Run"
-                    && (error.reason == Reason::TransactionConflict.as_str()
-                        || error.message.contains("cluster upgrade")) =>
-            {
+            Outcome::Answered(Err(error)) if plan.is_rejected_by(&error.reason, &error.message) => {
                 return Ok(request.rejected(ended));
             }
             Outcome::Answered(answer) => {
