@@ -5,7 +5,7 @@ use afdg_agent::{AgentError, Attempt};
 use afdg_runtime::handler_log::ReleaseLog;
 use afdg_worker_api::{
     Hello,
-    hello::PROTOCOL,
+    hello::speaks,
     wire::{Reader, WireError, Writer},
 };
 use bytes::{Buf, Bytes, BytesMut};
@@ -381,7 +381,7 @@ fn decode_hello(hello: &[u8]) -> Result<Hello, String> {
     }
     let unreadable = |error| format!("its description can't be read: {error}");
     let Version { protocol, sdk } = rmp_serde::from_slice(hello).map_err(unreadable)?;
-    if !(1..=PROTOCOL).contains(&protocol) {
+    if !speaks(protocol) {
         let own = env!("CARGO_PKG_VERSION");
         return Err(format!(
             "its SDK ({sdk}) does not fit this program ({own}); install the same version of both"

@@ -7,6 +7,12 @@ use std::collections::BTreeMap;
 ///
 /// Version 2 adds [`MethodShape::transaction`], which an older program would ignore.
 pub const PROTOCOL: u32 = 2;
+
+/// Returns `true` if this program can serve a worker that names this version.
+pub fn speaks(protocol: u32) -> bool {
+    (1..=PROTOCOL).contains(&protocol)
+}
+
 /// A key in a payload's structure. It lists the tracked fields that were left out, and are there with their defaults.
 pub const UNSET_KEY: &str = "$unset";
 

@@ -2,7 +2,7 @@
 
 use crate::{
     ApiError, Hello,
-    hello::{Kind, MessageShape, MethodShape, PROTOCOL, TypeShape},
+    hello::{Kind, MessageShape, MethodShape, PROTOCOL, TypeShape, speaks},
     text::is_identifier,
 };
 use afdg_types::{AgentRef, limits::TYPE_VERSIONS_MAX};
@@ -14,7 +14,7 @@ struct Validator<'a> {
 }
 
 pub(crate) fn validate(hello: &Hello) -> Result<(), ApiError> {
-    if !(1..=PROTOCOL).contains(&hello.protocol) {
+    if !speaks(hello.protocol) {
         return Err(ApiError::new(format!(
             "the SDK {:?} speaks version {} of the worker protocol, but this program speaks version {PROTOCOL}; install the \
              same release of both",
