@@ -250,8 +250,15 @@ impl Entries {
         }
     }
 
+    #[inline]
     fn enqueue(&mut self, op: Op, then: Then, attached: Vec<(Op, Then)>) {
-        if connects_types(&op) {
+        let is_shared = self.enter_shared_flow(&op);
+        self.waiting.push(Waiting { op, then, attached, is_shared });
+    }
+
+    /// Returns `true` if a new operation has to wait in the [`SHARED_FLOW`].
+    fn enter_shared_flow(&mut self, op: &Op) -> bool {
+        if connects_types(op) {
             self.connecting += 1;
             for agent in op.agent().into_iter().chain(op.parts().iter().map(|part| &part.agent)) {
                 if self.shared_types.insert(agent.agent_type().to_owned()) {
@@ -259,20 +266,17 @@ impl Entries {
                 }
             }
         }
-        let is_shared = self.connecting > 0 && self.shared_types.contains(agent_type_of(&op));
-        self.waiting.push(Waiting { op, then, attached, is_shared });
+        self.connecting > 0 && self.shared_types.contains(agent_type_of(op))
     }
 
-    fn dequeue(&mut self) -> Option<Waiting> {
-        let waiting = self.waiting.pop()?;
-        if waiting.is_shared && connects_types(&waiting.op) {
+    fn leave_shared_flow(&mut self, op: &Op) {
+        if connects_types(op) {
             self.connecting -= 1;
             if self.connecting == 0 {
                 self.shared_types.clear();
                 self.move_flow(SHARED_FLOW, false);
             }
         }
-        Some(waiting)
     }
 
     /// Moves the operations of a flow into the shared one, or back into their types' own.
@@ -328,7 +332,10 @@ impl Entries {
         let (mut ops, mut follow_ups, mut bytes) = (Vec::with_capacity(most), Vec::with_capacity(most), 0);
         // The last operation may exceed the target. The entry still fits into a frame.
         while ops.len() < room && bytes < limits::ENTRY_BYTES_TARGET {
-            let Some(Waiting { op, then, attached, .. }) = self.dequeue() else { break };
+            let Some(Waiting { op, then, attached, is_shared }) = self.waiting.pop() else { break };
+            if is_shared {
+                self.leave_shared_flow(&op);
+            }
             let mut add = |op: Op, then: Then| {
                 self.waiting_keep_ids -= usize::from(matches!(op, Op::KeepId(_)));
                 if is_needed(&op) {

@@ -52,9 +52,10 @@ pub async fn run(
         view.calls().count_queueing_in(running.handlers());
         let handled = std::pin::pin!(async {
             match MessageKind::of(&turn.agent, &turn.method) {
-                MessageKind::Import => import_as_declared(host.as_ref(), turn, view).await,
-                MessageKind::Delete => delete_agent(turn, view).await,
-                MessageKind::Expire => expire_agent(turn, view).await,
+                // Boxed, so that the future of an ordinary turn stays small.
+                MessageKind::Import => Box::pin(import_as_declared(host.as_ref(), turn, view)).await,
+                MessageKind::Delete => Box::pin(delete_agent(turn, view)).await,
+                MessageKind::Expire => Box::pin(expire_agent(turn, view)).await,
                 MessageKind::Handler | MessageKind::Append | MessageKind::Complete | MessageKind::Record => {
                     scope.run(host.run(turn, view)).await
                 }

@@ -34,6 +34,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
+    pin::pin,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -305,19 +306,22 @@ async fn run_turn(task: TurnTask) {
             since.is_some_and(|since| since.elapsed() >= Duration::from_millis(limit_ms))
         };
         let wait = thread_wait.clone();
-        let run = executor::run(
-            &hosted.handler_threads,
-            (hosted.host_of(release.as_deref()), watch, scope_of(hosted, turn, release.as_deref())),
-            turn.clone(),
-            Arc::clone(view),
-            limit_ms,
-            move || wait.end(),
-            is_limited,
-        );
-        let result = tokio::select! {
-            result = run => result,
-            error = calls.stopped() => Err(RunFailure::Stopped(error)),
-            error = lost(release.as_deref()) => break Err(RunFailure::NoCode(error)),
+        let result = {
+            // Pinned here, because `select!` would copy the large future.
+            let run = pin!(executor::run(
+                &hosted.handler_threads,
+                (hosted.host_of(release.as_deref()), watch, scope_of(hosted, turn, release.as_deref())),
+                turn.clone(),
+                Arc::clone(view),
+                limit_ms,
+                move || wait.end(),
+                is_limited,
+            ));
+            tokio::select! {
+                result = run => result,
+                error = calls.stopped() => Err(RunFailure::Stopped(error)),
+                error = lost(release.as_deref()) => break Err(RunFailure::NoCode(error)),
+            }
         };
         if calls.is_in_transaction() {
             Box::pin(calls.await_answers_unless_stopped()).await;
@@ -474,19 +478,21 @@ impl RunningRead {
                 false => View::of_turn(rows.clone(), overlay.clone(), calls.clone()),
             });
             let wait = thread_wait.clone();
-            let run = executor::run(
-                &here.hosted.handler_threads,
-                (here.hosted.host_of(release), watch.clone(), scope_of(&here.hosted, &turn, release)),
-                turn.clone(),
-                Arc::clone(&view),
-                self.limit_ms,
-                move || wait.end(),
-                || true,
-            );
-            let result = tokio::select! {
-                biased;
-                result = run => result,
-                error = lost(release) => return (None, self.reply(Err(error.into()))),
+            let result = {
+                let run = pin!(executor::run(
+                    &here.hosted.handler_threads,
+                    (here.hosted.host_of(release), watch.clone(), scope_of(&here.hosted, &turn, release)),
+                    turn.clone(),
+                    Arc::clone(&view),
+                    self.limit_ms,
+                    move || wait.end(),
+                    || true,
+                ));
+                tokio::select! {
+                    biased;
+                    result = run => result,
+                    error = lost(release) => return (None, self.reply(Err(error.into()))),
+                }
             };
             *queued += calls.queued();
             end_span(here, span, &result);

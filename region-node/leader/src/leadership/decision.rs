@@ -52,8 +52,7 @@ impl Changes {
 
     /// Returns the size of everything but the reply.
     pub fn effect_bytes(&self) -> usize {
-        self.output.bytes() - self.output.reply.bytes()
-            + self.schedules.iter().map(schedule_bytes).sum::<usize>()
+        effect_bytes(&self.output, &self.schedules)
     }
 
     /// Returns the origin of the messages that follow from the turn, whose span is `trace`.
@@ -110,9 +109,8 @@ impl<R> Leadership<R> {
             ),
             false => Err(format!("the turn's effects are too large; at most {EFFECT_BYTES_MAX} bytes fit")),
         };
-        let checked = checked.map(|schedules| Changes { output, schedules, is_deletion });
-        match checked.and_then(|changes| check_transaction(turn, hold, changes)) {
-            Ok(changes) => changes,
+        match checked.and_then(|schedules| check_transaction(turn, hold, &output, schedules)) {
+            Ok(schedules) => Changes { output, schedules, is_deletion },
             Err(text) => {
                 let output = Output::failed(GridError::new(Reason::TurnTooLarge, text));
                 Changes { output, schedules: Vec::new(), is_deletion: false }
@@ -122,14 +120,23 @@ impl<R> Leadership<R> {
 }
 
 /// Checks the size of what a turn in a transaction has done with its calls, and of its agent's parts.
-fn check_transaction(turn: &RunningTurn, hold: Option<&Hold>, changes: Changes) -> Result<Changes, String> {
+fn check_transaction(
+    turn: &RunningTurn,
+    hold: Option<&Hold>,
+    output: &Output,
+    schedules: Vec<ScheduleChange>,
+) -> Result<Vec<ScheduleChange>, String> {
     if turn.transaction.is_some() {
         let (called, held) =
             (turn.listed().iter().map(|part| part.bytes).sum::<usize>(), hold.map_or(0, Hold::bytes));
-        check_size(turn.listed().len(), changes.effect_bytes() + called.max(held))
+        check_size(turn.listed().len(), effect_bytes(output, &schedules) + called.max(held))
             .map_err(|error| error.message)?;
     }
-    Ok(changes)
+    Ok(schedules)
+}
+
+fn effect_bytes(output: &Output, schedules: &[ScheduleChange]) -> usize {
+    output.bytes() - output.reply.bytes() + schedules.iter().map(schedule_bytes).sum::<usize>()
 }
 
 fn decide_by_reply(

@@ -359,6 +359,8 @@ impl<R> Leadership<R> {
     }
 
     /// Decides what happens to the message of an ended turn, and completes its timeline.
+    // This function and the next one are inlined, because every turn would copy its large result.
+    #[inline(always)]
     pub(super) fn conclude(&self, agent: &AgentRef, turn: &mut RunningTurn, mut end: TurnEnd) -> Concluded {
         let (calls, mut notes, trace) = (end.calls.take(), end.notes.take(), end.trace);
         let caused = self.caused_by(turn, &end.result);
@@ -369,6 +371,7 @@ impl<R> Leadership<R> {
         Concluded { decision, copies, trace, calls, notes }
     }
 
+    #[inline(always)]
     pub(super) fn carry_out(&mut self, agent: &AgentRef, turn: &RunningTurn, concluded: Concluded) {
         let Concluded { decision, copies, trace, calls, notes } = concluded;
         let calls = calls.as_deref();

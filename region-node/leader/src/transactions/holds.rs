@@ -188,6 +188,9 @@ impl Holds {
 
     /// Returns the attempts that may have responded although the agent's committed rows lack their effects.
     pub fn unapplied(&self, agent: &AgentRef) -> Vec<MessageId> {
+        if self.by_agent.is_empty() && self.resolving.is_empty() {
+            return Vec::new();
+        }
         let holder = self.get(agent).filter(|hold| !hold.is_local && hold.last_change().is_some());
         self.resolving
             .get(agent)
