@@ -178,6 +178,27 @@ fn a_client_gets_its_error_shortly_before_its_deadline() {
 }
 
 #[test]
+fn a_client_learns_that_its_attempts_are_too_slow() {
+    check(
+        "
+        call a 1 c1 until:28000
+        > start a 1
+        begin a 1
+        > attempt t1
+        wait 10100
+        end a 1 conflict
+        wait 100
+        > start a 1
+        begin a 1
+        > attempt t2
+        wait 10100
+        end a 1 conflict
+        > reply c1 DEADLINE_EXCEEDED
+        ",
+    );
+}
+
+#[test]
 fn a_pause_is_waited_for_without_a_time_limit() {
     check(
         "
@@ -539,12 +560,13 @@ fn the_scripts_find_the_planted_bugs() {
         (Bug::TransactionOvertakes, a_commit_follows_the_earlier_operations_of_all_its_agents),
         (Bug::RefusalOvertakes, a_refusal_follows_the_turns_whose_effects_it_has_read),
     ];
+    assert!(planted::BUILT_IN, "only a development build has planted bugs");
     let (variable, name) = ("AFDG_PLANTS_BUGS", std::thread::current().name().unwrap().to_owned());
     if std::env::var_os(variable).is_none() {
         let mut process = std::process::Command::new(std::env::current_exe().unwrap());
         let output = process.args(["--exact", &name]).env(variable, "1").output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
-        return assert!(printed.contains(" 1 passed") || !planted::BUILT_IN, "{printed}");
+        return assert!(printed.contains(" 1 passed"), "{printed}");
     }
     for (bug, test) in tests {
         planted::plant(bug);

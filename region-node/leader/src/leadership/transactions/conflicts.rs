@@ -19,12 +19,13 @@ use crate::{
 };
 use afdg_types::{
     AgentRef, Backoff, GridError, MessageId, Reason,
-    limits::TRANSACTION_RETRY_MS_MAX,
+    limits::{TRANSACTION_ATTEMPT_MS_MAX, TRANSACTION_RETRY_MS_MAX},
     transactions::{CAUSE, conflict},
 };
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_millis(100);
+const ATTEMPT_MAX: Duration = Duration::from_millis(TRANSACTION_ATTEMPT_MS_MAX);
 /// The longest backoff of a root. The actual one is random, and at least [`BACKOFF_MIN`].
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(100));
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -98,6 +99,8 @@ impl<R> Leadership<R> {
         let (now, random) = (self.now.elapsed(), self.seed_of(!turn.number));
         let has_client = turn.message.deadline.is_some();
         let Some(retries) = turn.message.retries_mut() else { return };
+        // After one attempt that has used up its time, the next one may still be quick.
+        let is_slow = retries.conflicts > 0 && now >= retries.not_before + ATTEMPT_MAX;
         retries.conflicts += 1;
         retries.cause.clone_from(&obstacle.message);
         let range_us = (BACKOFF.pause(retries.conflicts) - BACKOFF_MIN).as_micros() as u64;
@@ -118,9 +121,9 @@ impl<R> Leadership<R> {
         }
         let (not_before, explanation) = (retries.not_before, retries.explain());
         let is_late = now >= retries.counted_since + Duration::from_millis(TRANSACTION_RETRY_MS_MAX);
-        // A client learns the cause only if the error leaves a little before its deadline.
-        let last_start = not_before + ((now - retries.since) / 10).min(PATIENCE);
-        let is_hopeless = turn.message.deadline.is_some_and(|deadline| deadline <= last_start);
+        // A client learns the cause only if no attempt is running at its deadline.
+        let needed = if is_slow { ATTEMPT_MAX } else { ((now - retries.since) / 10).min(PATIENCE) };
+        let is_hopeless = turn.message.deadline.is_some_and(|deadline| deadline <= not_before + needed);
         let error = match lasting {
             _ if self.callers.is_being_cancelled(turn.message.id) => cancelled(),
             // The client would get these errors of the root at once too.
