@@ -534,7 +534,7 @@ fn a_refusal_follows_the_turns_whose_effects_it_has_read() {
     );
 }
 
-/// Plants the bugs in another process, because other tests run in this one.
+/// Plants the bugs in another process, because other tests run in this one. Fails in a build without planted bugs.
 #[test]
 fn the_scripts_find_the_planted_bugs() {
     let tests: [(Bug, fn()); 12] = [
@@ -560,7 +560,6 @@ fn the_scripts_find_the_planted_bugs() {
         (Bug::TransactionOvertakes, a_commit_follows_the_earlier_operations_of_all_its_agents),
         (Bug::RefusalOvertakes, a_refusal_follows_the_turns_whose_effects_it_has_read),
     ];
-    assert!(planted::BUILT_IN, "only a development build has planted bugs");
     let (variable, name) = ("AFDG_PLANTS_BUGS", std::thread::current().name().unwrap().to_owned());
     if std::env::var_os(variable).is_none() {
         let mut process = std::process::Command::new(std::env::current_exe().unwrap());
