@@ -14,7 +14,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_tests::{PATIENCE, client::Client, cluster::Cluster, grid, until};
+use afdg_tests::{PATIENCE, client::Client, cluster::Cluster, eventually, grid, until};
 use afdg_types::{CallError, GridError, Reason};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
@@ -236,6 +236,9 @@ impl CounterAgent for LoopingReads {
     }
 
     async fn get(&self, ctx: &mut Context, _: GetRequest) -> Result<Count, AgentError> {
+        if ctx.key() == "slow" {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
         while ctx.key() == "c" && !self.0.load(SeqCst) {
             std::hint::spin_loop();
             std::thread::yield_now();
@@ -257,19 +260,24 @@ async fn a_read_that_loops_is_given_up_and_its_place_goes_to_others() -> Result<
     .await?;
     let client = Client::connect(&grid.endpoint()).await?;
     set_of(&client, COUNTER, &[("turn_ms_max", 300), ("turns_concurrent_max", 1)], &[]).await?;
-    let call = |method: &'static str| {
+    let call = |counter: &'static str, method: &'static str| {
         let client = &client;
         async move {
-            let mut request = Request::new(AddRequest { counter: "c".to_owned(), delta: 7 });
+            let mut request = Request::new(AddRequest { counter: counter.to_owned(), delta: 7 });
             request.set_timeout(PATIENCE);
             client.request::<_, Count>(method, request).await
         }
     };
-    // Both limits were set in one step, so a region that knows one knows the other.
-    let status = call("/counter.v1.Counter/Get").await.unwrap_err();
+    // The region learns of the limits a moment later, and of both at once.
+    eventually(async || match call("slow", "/counter.v1.Counter/Get").await {
+        Ok(_) => anyhow::bail!("the turn has no limit yet"),
+        Err(_) => Ok(()),
+    })
+    .await?;
+    let status = call("c", "/counter.v1.Counter/Get").await.unwrap_err();
     let CallError::Grid(error) = to_call_error(&status) else { anyhow::bail!("{status}") };
     assert_eq!(error.reason, Reason::HandlerTimedOut, "{error:?}");
-    assert_eq!(call("/counter.v1.Counter/Add").await?.value, 7, "the one place is free again");
+    assert_eq!(call("c", "/counter.v1.Counter/Add").await?.value, 7, "the one place is free again");
     grid.stop().await;
     Ok(())
 }
