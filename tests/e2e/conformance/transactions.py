@@ -125,7 +125,7 @@ def a_transaction_waits_unseen_for_a_busy_agent(case):
 
 
 def concurrent_transactions_succeed_in_any_order_of_their_agents(case):
-    first, second, count = case.agent("first"), case.agent("second"), 8
+    first, second, count = case.agent("first"), case.agent("second"), 24
 
     def run(number):
         one, other = (first, second) if number % 2 else (second, first)
