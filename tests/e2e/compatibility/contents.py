@@ -100,6 +100,23 @@ def write_topic(grid: Grid, label: str) -> None:
         assert produce(grid, label, sequence) == sequence
 
 
+def write_format_20(grid: Grid, label: str) -> None:
+    """Writes transactions, a named limit and a compacted topic."""
+    payer = f"bank.v1.Account/{label}-payer"
+    tell(grid, "call", payer, "Deposit", cents=100)
+    for payee in payees(label):
+        tell(grid, "call", payer, "TransferAtomically", f"--idempotency-key={payee}", to=payee, cents=1)
+    grid.output("limit", "set", label, "--at-once=3", "--per-minute=70", REASON)
+    grid.output("topic", "create", f"{label}-compacted", "--partitions=1", "--compact", REASON)
+    for key, value in [("a", "old"), ("b", "only"), ("a", "new")]:
+        grid.output("topic", "publish", f"{label}-compacted", f"--key={key}", value)
+
+
+def payees(label: str) -> list[str]:
+    """Returns accounts in both regions."""
+    return [f"{label}-payee-{number}" for number in range(10)]
+
+
 def produce(grid: Grid, topic: str, sequence: int) -> int:
     """Sends a batch of an idempotent Kafka producer to partition 1, and returns the batch's offset."""
     records = batch(b"produced %d" % sequence, producer_id=7, sequence=sequence)

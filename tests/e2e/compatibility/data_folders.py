@@ -25,10 +25,12 @@ def record(programs: Programs) -> dict[str, bytes]:
     with create_grid(programs, HOST) as grid:
         contents.set_up(grid)
         contents.write(grid, IN_SLED)
+        contents.write_format_20(grid, IN_SLED)
         tell(grid, "call", "bank.v1.Account/deleted", "Deposit", cents=1)
         checkpoint(grid)
 
         contents.write(grid, IN_LOG)
+        contents.write_format_20(grid, IN_LOG)
         grid.output("agent", "delete", "bank.v1.Account/deleted", REASON)
         assert all(memory(grid, server, "rows") for server in STORING), "a server has made another checkpoint"
         grid.kill(*grid.running)

@@ -8,6 +8,7 @@ from compatibility.grid import REASON, STORING, TIMEOUT, ask, create_grid, tell
 from compatibility.programs import Programs, execute, output
 
 LABELS = [IN_SLED, IN_LOG]
+BEFORE_FORMAT_20 = ["7b29d74", "141487df"]
 
 
 def test_the_released_data_opens_whole(afdg, later_release, tmp_path):
@@ -21,6 +22,8 @@ def test_the_released_data_opens_whole(afdg, later_release, tmp_path):
         for label in LABELS:
             for check in BEFORE_TIMERS:
                 check(grid, label)
+            if later_release.name not in BEFORE_FORMAT_20:
+                check_format_20(grid, label)
 
         # The servers now read what both programs have written.
         grid.kill(*grid.running)
@@ -180,6 +183,21 @@ BEFORE_TIMERS = [
     check_groups,
     check_rule,
 ]
+
+
+def check_format_20(grid, label):
+    payer, payees = f"bank.v1.Account/{label}-payer", contents.payees(label)
+    # The first transfer has a recorded reply.
+    for key in [payees[0], "new"]:
+        tell(grid, "call", payer, "TransferAtomically", f"--idempotency-key={key}", to=payees[0], cents=1)
+    assert [balance(grid, payee) for payee in payees] == [2, *9 * [1]]
+    assert tell(grid, "call", payer, "GetTotal", others=payees) == {"cents": "100"}
+
+    [limit] = ask(grid, "limit", "describe", label)
+    assert (limit["limit"]["at_once"], limit["limit"]["per_minute"]) == (3, 70)
+    records = ask(grid, "topic", "read", f"{label}-compacted", "--from=beginning")
+    assert {record["key"]: record["value"] for record in records} == {"a": "new", "b": "only"}
+    assert ask(grid, "topic", "describe", f"{label}-compacted")[0]["topic"]["cleanup"] == "compact"
 
 
 def check_timers_fire(grid, label):
