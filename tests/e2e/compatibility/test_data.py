@@ -194,7 +194,7 @@ def check_format_20(grid, label):
     assert tell(grid, "call", payer, "GetTotal", others=payees) == {"cents": "100"}
 
     [limit] = ask(grid, "limit", "describe", label)
-    assert (limit["limit"]["at_once"], limit["limit"]["per_minute"]) == (3, 70)
+    assert (limit["at_once"], limit["per_minute"]) == (3, 70)
     records = ask(grid, "topic", "read", f"{label}-compacted", "--from=beginning")
     assert {record["key"]: record["value"] for record in records} == {"a": "new", "b": "only"}
     assert ask(grid, "topic", "describe", f"{label}-compacted")[0]["topic"]["cleanup"] == "compact"
