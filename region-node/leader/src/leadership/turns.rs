@@ -359,7 +359,7 @@ impl<R> Leadership<R> {
     }
 
     /// Decides what happens to the message of an ended turn, and completes its timeline.
-    // This function and the next one are inlined, because every turn would copy its large result.
+    // Inlined like `carry_out`, so that the large `Concluded` is not copied between them in every turn.
     #[inline(always)]
     pub(super) fn conclude(&self, agent: &AgentRef, turn: &mut RunningTurn, mut end: TurnEnd) -> Concluded {
         let (calls, mut notes, trace) = (end.calls.take(), end.notes.take(), end.trace);

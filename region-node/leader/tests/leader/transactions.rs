@@ -178,7 +178,7 @@ fn a_client_gets_its_error_shortly_before_its_deadline() {
 }
 
 #[test]
-fn a_client_learns_that_its_attempts_are_too_slow() {
+fn the_leader_begins_no_third_slow_attempt_that_would_miss_the_deadline() {
     check(
         "
         call a 1 c1 until:28000

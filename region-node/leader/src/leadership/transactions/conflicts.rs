@@ -99,7 +99,7 @@ impl<R> Leadership<R> {
         let (now, random) = (self.now.elapsed(), self.seed_of(!turn.number));
         let has_client = turn.message.deadline.is_some();
         let Some(retries) = turn.message.retries_mut() else { return };
-        // After one attempt that has used up its time, the next one may still be quick.
+        // This attempt has used up its time, and is not the first one. So the next one will probably be as slow.
         let is_slow = retries.conflicts > 0 && now >= retries.not_before + ATTEMPT_MAX;
         retries.conflicts += 1;
         retries.cause.clone_from(&obstacle.message);
