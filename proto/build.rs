@@ -48,8 +48,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".afdg.internal.v1.GetReleasesResponse")
         .btree_map(".afdg.admin.v1.Topic.properties")
         .btree_map(".afdg.internal.v1.PropertyChanges")
-        // Many messages have no origin.
+        // Many messages have no origin, and are not part of a transaction.
         .boxed(".afdg.internal.v1.Forwarded.origin")
+        .boxed(".afdg.internal.v1.Forwarded.purpose.join")
         .extern_path(".google.rpc", "::tonic_types::pb")
         .build_transport(true)
         .compile_fds(descriptors)?;

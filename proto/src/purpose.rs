@@ -32,12 +32,12 @@ pub fn to_wire(purpose: &Purpose) -> Option<forwarded::Purpose> {
         Purpose::Control(Control::Watch { seen }) => {
             forwarded::Purpose::Watch(internal::Watch { seen: *seen })
         }
-        Purpose::Join(attempt) => forwarded::Purpose::Join(internal::Attempt {
+        Purpose::Join(attempt) => forwarded::Purpose::Join(Box::new(internal::Attempt {
             id: id_to_wire(attempt.id),
             root: attempt.root.as_str().to_owned(),
             since_ms: attempt.age.since_ms,
             message_id: id_to_wire(attempt.age.message_id),
-        }),
+        })),
         Purpose::Control(Control::AskVerdict) => forwarded::Purpose::AskVerdict(internal::AskVerdict {}),
         Purpose::Control(Control::Resolve(verdict)) => forwarded::Purpose::Resolve(match verdict {
             Verdict::Committed(parts) => {
