@@ -271,7 +271,10 @@ async fn a_read_that_loops_is_given_up_and_its_place_goes_to_others() -> Result<
     // The region learns of the limits a moment later, and of both at once.
     eventually(async || match call("slow", "/counter.v1.Counter/Get").await {
         Ok(_) => anyhow::bail!("the turn has no limit yet"),
-        Err(_) => Ok(()),
+        Err(status) => match to_call_error(&status) {
+            CallError::Grid(error) if error.reason == Reason::HandlerTimedOut => Ok(()),
+            _ => Err(status.into()),
+        },
     })
     .await?;
     let status = call("c", "/counter.v1.Counter/Get").await.unwrap_err();
