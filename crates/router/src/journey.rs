@@ -44,6 +44,8 @@ pub(crate) struct Journey<'a> {
     /// For a stale read: a replica that may not be the leader was tried.
     has_tried_any: bool,
     pauses: Pauses,
+    /// The leader has given up on the message, and wants no attempt before this time.
+    resumes: Option<Instant>,
     /// The message has a permit of its type's rate limit. The permit is valid for all attempts, until the
     /// region refuses the message.
     has_rate_permit: bool,
@@ -86,6 +88,7 @@ impl<'a> Journey<'a> {
             is_round_over: false,
             has_tried_any: false,
             pauses: Pauses::default(),
+            resumes: None,
             has_rate_permit: false,
             maybe_delivered: false,
             failed: FailedAttempts::default(),
@@ -132,6 +135,9 @@ impl<'a> Journey<'a> {
 
     /// Starts an attempt at the next replica of this round. After the last one, starts a pause.
     fn attempt(&mut self) -> Next {
+        if let Some(resumes) = self.resumes.filter(|resumes| Instant::now() < *resumes) {
+            return Next::Wait(resumes);
+        }
         if std::mem::take(&mut self.is_round_over) {
             self.course.begin_round(self.router.table());
         }
@@ -255,8 +261,13 @@ impl<'a> Journey<'a> {
             }
         }
         let retry_after_ms = again.error.retry_after_ms;
-        if again.error.reason == Reason::StaleRoute {
-            self.course.redirect(self.router.table(), &again.error);
+        match (again.error.reason, retry_after_ms) {
+            (Reason::StaleRoute, _) => self.course.redirect(self.router.table(), &again.error),
+            // The leader's deadline is that of another caller if two use the same id. So this one may have more time.
+            (Reason::DeadlineExceeded, Some(delay_ms)) => {
+                self.resumes = Instant::now().checked_add(Duration::from_millis(delay_ms));
+            }
+            _ => {}
         }
         if !self.course.is_guess(stop, &again.error) {
             self.record(again.error);

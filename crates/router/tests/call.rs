@@ -322,6 +322,28 @@ async fn an_overload_is_told_at_once_unless_the_turn_is_recorded() {
 }
 
 #[tokio::test]
+async fn a_leader_that_has_no_time_for_another_attempt_gets_none_and_its_cause_is_told() {
+    fn gives_up(_: &Forwarded) -> Option<outcome::Result> {
+        let error = GridError::new(Reason::DeadlineExceeded, "attempts are too slow").retry_after_ms(10_000);
+        Some(to_wire(error.into(), 0))
+    }
+    let cluster = cluster(&[gives_up, ok]).await;
+    // Longer than the limit of other delays.
+    let Err(CallError::Grid(error)) = cluster.call(6_000).await else { panic!() };
+    assert_eq!(error.reason, Reason::DeadlineExceeded);
+    assert!(error.message.contains("attempts are too slow"), "{error}");
+    assert_eq!(cluster.received(), [1, 0]);
+}
+
+#[tokio::test]
+async fn a_caller_with_more_time_goes_on_after_the_leader_has_given_up() {
+    fn gives_up(_: &Forwarded) -> Option<outcome::Result> {
+        Some(to_wire(GridError::new(Reason::DeadlineExceeded, "no time").retry_after_ms(50).into(), 0))
+    }
+    assert_eq!(cluster(&[gives_up, ok]).await.call(20_000).await.unwrap(), "5");
+}
+
+#[tokio::test]
 async fn what_a_region_refused_for_its_rate_is_not_forwarded_until_there_is_a_place() {
     let cluster = cluster(&[silent]).await;
     let refusal = GridError::new(Reason::Overloaded, "at its limit").with(PER_SECOND, 10).retry_after_ms(700);

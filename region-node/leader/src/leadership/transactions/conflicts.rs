@@ -132,7 +132,10 @@ impl<R> Leadership<R> {
             }
             _ if is_hopeless => {
                 let text = format!("no time is left before the deadline; {explanation}");
-                return self.reject(agent, &turn.message, GridError::new(Reason::DeadlineExceeded, text));
+                // Without this delay, the router would begin that attempt itself.
+                let delay_ms = (not_before + needed - now).as_millis() as u64 + 1;
+                let error = GridError::new(Reason::DeadlineExceeded, text).retry_after_ms(delay_ms);
+                return self.reject(agent, &turn.message, error);
             }
             _ if is_late && !has_client => conflict(explanation),
             _ => {
