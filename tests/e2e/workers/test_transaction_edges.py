@@ -151,6 +151,33 @@ def test_a_transaction_that_is_always_too_slow_ends_with_its_cause(tills):
     assert tills.cents(payer, *payees) == 30 * [FIRST_CENTS]
 
 
+@pytest.mark.long
+def test_agents_stay_held_while_the_region_of_their_root_is_down(afdg, scratch):
+    grid = create_grid(afdg, replicas=1)
+    app = App(grid, scratch / "shop", "tills.py")
+    with grid:
+        app.deploy()
+        tills = Tills(app)
+        payer, *payees = tills.open("held", 15)
+        node = grid.json("agent", "describe", f"{TILL}/{payer}")["leader_name"]
+        others = set(grid.nodes) - {node}
+        request = json.dumps({"payees": payees, "cents": 1, "busy_ms": 500})
+        grid.output("send", f"{TILL}/{payer}", "Pay", request)
+
+        def largest(metric):
+            pages = [grid.metrics(other).items() for other in others]
+            return max(value for page in pages for series, value in page if metric in series)
+
+        grid.wait("another node has a held agent", lambda: largest("held_agents") > 0)
+        grid.kill(node)
+        # The threshold of the alert `AfdgAgentsHeld`.
+        grid.wait("the hold is long", lambda: largest("afdg_region_longest_hold_seconds") > 30)
+        grid.start(node)
+        grid.wait("the payment is complete", lambda: tills.cents(payer) == [FIRST_CENTS - len(payees)])
+        assert tills.cents(*payees) == len(payees) * [FIRST_CENTS + 1]
+        grid.wait("no agent is held", lambda: tills.held() == 0)
+
+
 def test_only_the_root_needs_a_rule_and_participants_see_the_client(afdg, scratch, as_administrator):
     with PublicGrid(Project(afdg, scratch / "project", "tills.py"), TILL).running() as public:
         public.add_rules(["jwt:*", "call", f"{TILL}/{{subject}}"])
