@@ -7,7 +7,8 @@
 - test_sources.py compiles the Rust projects on every change. test_project.py builds them with their own
   manifests and lock files, which takes minutes for each, so only the release tier does that.
 - test_migration.py checks the data of `596bf1a`, which first_data.py has written.
-- Write a new kind of stored data in contents.py, and check it in test_data.py.
+- Write a new kind of stored data in contents.py or app_data.py, and check it in test_data.py or
+  test_app_data.py.
 
 To add a release, build its commit with `cargo test --workspace`, and run this in its checkout. Commit the
 new folder, list the release on the compatibility page, and never change earlier fixtures.

@@ -1,4 +1,4 @@
-"""Adds the fixtures of a release to tests/fixtures/releases. Takes about three minutes.
+"""Adds the fixtures of a release to tests/fixtures/releases. Takes about four minutes.
 
 tests/e2e/run --python -m compatibility.add_release NAME --checkout FOLDER
 """
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from connect_cases.commands import run
 
-from compatibility import data_folders, exports, interface
+from compatibility import app_data, data_folders, exports, interface
 from compatibility.programs import Programs, output
 from support.release import CHECKOUT, RELEASES, Release, read_files
 from support.tools import ROOT
@@ -53,6 +53,8 @@ def main() -> None:
         release.interface.write_text("".join(f"{line}\n" for line in sorted(lines)))
         programs.set_clock(minutes=0)
         release.data.write(data_folders.record(programs))
+        programs.set_clock(minutes=0)
+        release.app_data.write(app_data.record(programs))
         shutil.copytree(fixtures, target)
     print(f"added {target}")
 

@@ -22,3 +22,8 @@ def later_release(request):
 @pytest.fixture(params=[name for name in NAMES if Release(RELEASES / name).exports.exists()])
 def release_with_packages(request):
     return Release(RELEASES / request.param)
+
+
+@pytest.fixture(params=[name for name in NAMES if Release(RELEASES / name).app_data.file.exists()])
+def release_with_app(request):
+    return Release(RELEASES / request.param)

@@ -34,9 +34,13 @@ def record(programs: Programs) -> dict[str, bytes]:
         grid.output("agent", "delete", "bank.v1.Account/deleted", REASON)
         assert all(memory(grid, server, "rows") for server in STORING), "a server has made another checkpoint"
         grid.kill(*grid.running)
-        folders = [path for server in STORING for path in grid.folder.glob(f"{server}/**")]
-        empty = {f"{path.relative_to(grid.folder)}/": b"" for path in folders if not any(path.iterdir())}
-        return empty | read_files(grid.folder, [f"{server}/**/*" for server in STORING])
+        return read_data_folders(grid)
+
+
+def read_data_folders(grid: Grid) -> dict[str, bytes]:
+    folders = [path for server in STORING for path in grid.folder.glob(f"{server}/**")]
+    empty = {f"{path.relative_to(grid.folder)}/": b"" for path in folders if not any(path.iterdir())}
+    return empty | read_files(grid.folder, [f"{server}/**/*" for server in STORING])
 
 
 def checkpoint(grid: Grid) -> None:

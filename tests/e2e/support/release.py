@@ -46,6 +46,8 @@ class Release:
         self.data = Archive(folder / "data.tar.xz")
         # Only releases with packages for Python and TypeScript have this file, and projects in them.
         self.exports = folder / "exports.txt"
+        # Only releases with apps have this file.
+        self.app_data = Archive(folder / "app-data.tar.xz")
 
     def project_in(self, language: str) -> Archive:
         return Archive(self.exports.with_name(f"project-{language}.tar.xz"))
