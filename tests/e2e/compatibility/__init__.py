@@ -11,7 +11,9 @@
   test_app_data.py.
 
 To add a release, build its commit with `cargo test --workspace`, and run this in its checkout. Commit the
-new folder, list the release on the compatibility page, and never change earlier fixtures.
+new folder, list the release on the compatibility page, and never change earlier fixtures. Once a later
+format version exists, add the commit to `COMMITS` in operations/test_upgrade.py and to `earlier_commits` in
+.ci/steps.sh, for upgrades under load.
 
     tests/e2e/run --python -m compatibility.add_release "$(git rev-parse --short HEAD)"
 """
