@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from support.grid import NODES, REASON
+from support.grid import NODES, REASON, Grid
 from workers.apps import CART, LOADING, App, create_grid
 from workers.grid import check_nothing_is_left
 
@@ -23,6 +23,12 @@ EARLY_EXIT = """import threading, time
         threading.Timer(0.5, os._exit, [1]).start()"""
 
 
+def start_nodes(grid: Grid) -> None:
+    """Waits only for the regions, because `afdg status` fails as soon as a release can't start."""
+    grid.start(*NODES)
+    grid.repeat("agent", "list")
+
+
 def test_a_workflow_whose_release_cannot_start_does_not_block_its_agent(afdg: Path, scratch: Path) -> None:
     grid, fault = create_grid(afdg), scratch / "fault"
     app, check = App(grid, scratch / "shop"), f"assert not os.path.exists({str(fault)!r})"
@@ -34,7 +40,7 @@ def test_a_workflow_whose_release_cannot_start_does_not_block_its_agent(afdg: Pa
         app.deploy(edition=2)
         fault.touch()
         grid.kill(*NODES)
-        grid.start_and_wait(*NODES)
+        start_nodes(grid)
         grid.output("call", f"{CART}/a", "Pay", "--timeout=60s")
         grid.wait("the start fails", lambda: "failed" in str(app.releases()[1]["nodes"]))
         for _ in range(3):
@@ -58,7 +64,7 @@ def test_an_interrupted_turn_blocks_its_agent_until_its_release_starts(afdg: Pat
         assert app.deploy(edition=2)["waiting_messages"] == {"1": 1}
         fault.touch()
         grid.kill("caller", *NODES)
-        grid.start_and_wait(*NODES)
+        start_nodes(grid)
         grid.output("agent", "resume", f"{CART}/last", REASON)
         grid.wait("the start fails", lambda: "failed" in str(app.releases()[1]["nodes"]))
         assert not grid.run("call", f"{CART}/a", "Pay", "--timeout=2s")
