@@ -44,7 +44,7 @@ pub(crate) struct Journey<'a> {
     /// For a stale read: a replica that may not be the leader was tried.
     has_tried_any: bool,
     pauses: Pauses,
-    /// The leader has given up on the message, and wants no attempt before this time.
+    /// Earliest time of the next attempt, after the leader has refused to run a transaction again so close to its deadline.
     resumes: Option<Instant>,
     /// The message has a permit of its type's rate limit. The permit is valid for all attempts, until the
     /// region refuses the message.
@@ -263,7 +263,7 @@ impl<'a> Journey<'a> {
         let retry_after_ms = again.error.retry_after_ms;
         match (again.error.reason, retry_after_ms) {
             (Reason::StaleRoute, _) => self.course.redirect(self.router.table(), &again.error),
-            // The leader's deadline is that of another caller if two use the same id. So this one may have more time.
+            // Not final: the leader may have used the deadline of another caller with the same message id.
             (Reason::DeadlineExceeded, Some(delay_ms)) => {
                 self.resumes = Instant::now().checked_add(Duration::from_millis(delay_ms));
             }

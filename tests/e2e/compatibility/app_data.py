@@ -10,7 +10,7 @@ from pathlib import Path
 from connect_cases.commands import run
 
 from compatibility.data_folders import HOST, read_data_folders
-from compatibility.grid import REASON, TIMEOUT, ask, tell
+from compatibility.grid import REASON, tell
 from compatibility.programs import Programs
 from support import sdks
 from support.grid import NODES, Grid
@@ -35,6 +35,7 @@ def create_grid(programs: Programs, checked_by: str, host: str = LOOPBACK) -> Gr
 
 
 def has_leaders(grid: Grid) -> bool:
+    """Unlike `all_regions_answer`, accepts any number of regions, because one has been split."""
     return grid.status().get("nodes_live") == len(NODES) and grid.run("agent", "list")
 
 
@@ -94,7 +95,7 @@ def borrow(grid: Grid, key: str) -> int:
 
 
 def diary(grid: Grid, key: str) -> str:
-    return str(ask(grid, "call", f"{DIARY}/{key}", "Read", TIMEOUT)[0]["value"])
+    return str(tell(grid, "call", f"{DIARY}/{key}", "Read")["value"])
 
 
 def books_with(grid: Grid, loans: int) -> list[str]:

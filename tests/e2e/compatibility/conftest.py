@@ -7,6 +7,8 @@ from support.release import FIRST, RELEASES, Release
 NAMES = sorted(folder.name for folder in RELEASES.iterdir() if folder.is_dir())
 # Without parameters, pytest would skip the tests.
 assert NAMES, f"{RELEASES} has no release"
+WITH_APP = [name for name in NAMES if Release(RELEASES / name).app_data.file.exists()]
+assert WITH_APP, f"{RELEASES} has no release with an app"
 
 
 @pytest.fixture(params=NAMES)
@@ -24,6 +26,6 @@ def release_with_packages(request):
     return Release(RELEASES / request.param)
 
 
-@pytest.fixture(params=[name for name in NAMES if Release(RELEASES / name).app_data.file.exists()])
+@pytest.fixture(params=WITH_APP)
 def release_with_app(request):
     return Release(RELEASES / request.param)

@@ -35,7 +35,7 @@ def test_the_released_app_goes_on(afdg, release_with_app, source, tmp_path):
             grid.output("restore", grid.folder / BACKUPS, REASON)
         else:
             assert len(grid.answer("region", "list")) == 3
-            # Backups have no pauses of agents.
+            # Only the data folders keep the pause. A backup does not contain it.
             grid.fails("call", f"{DIARY}/paused", "Add", '{"text":"refused"}', saying="PAUSED")
             grid.output("agent", "resume", f"{DIARY}/paused", REASON)
         grid.wait("the paused agent gets its send", lambda: diary(grid, "paused") == "resumed")

@@ -132,7 +132,7 @@ impl<R> Leadership<R> {
             }
             _ if is_hopeless => {
                 let text = format!("no time is left before the deadline; {explanation}");
-                // Without this delay, the router would begin that attempt itself.
+                // The delay ends after the deadline, so that the router does not send the message again.
                 let delay_ms = (not_before + needed - now).as_millis() as u64 + 1;
                 let error = GridError::new(Reason::DeadlineExceeded, text).retry_after_ms(delay_ms);
                 return self.reject(agent, &turn.message, error);
