@@ -4,6 +4,9 @@
 //! first copies the data as a *learner*, which does not vote. The voters change when it is up to date, with joint
 //! consensus (Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm, section 6). Each step
 //! depends only on the current members, so another leader can continue at any point.
+//!
+//! A member with a full disk answers heartbeats and may lack no entry, but takes no more. So before the leader relies on
+//! other members, it writes an empty entry and sees whose logs grow.
 
 use crate::{
     AnyReplica,
@@ -11,7 +14,14 @@ use crate::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use openraft::{ChangeMembers, async_runtime::WatchReceiver, impls::EmptyNode};
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    time::Duration,
+};
+
+/// Time for which a step waits for the logs of the other members to grow.
+const GROWS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The members of a group, as its leader knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +64,13 @@ enum Step {
     ChangeVoters(BTreeSet<u64>),
     /// This replica leads and is to be removed, so another one has to continue.
     TransferLead(u64),
+}
+
+impl Step {
+    /// Returns `true` if the step was chosen because other members are up to date.
+    fn relies_on_others(&self, members: &Members) -> bool {
+        matches!(self, Self::ChangeVoters(_) | Self::TransferLead(_)) && members.joint.is_none()
+    }
 }
 
 /// Returns the next step of the leader `own` towards the `wanted` voters. `up_to_date` are the other members that have
@@ -139,9 +156,14 @@ impl AnyReplica {
                     && follower.silent.is_some_and(|silent| silent < RECENT)
             });
             let up_to_date = followers.map(|follower| follower.server).collect();
-            let step = next_step(self.server_id(), wanted, &self.membership(), &up_to_date);
+            let members = self.membership();
+            let mut step = next_step(self.server_id(), wanted, &members, &up_to_date);
             if matches!(step, Step::TransferLead(_)) && !may_give_lead() {
                 return Ok(());
+            }
+            if step.relies_on_others(&members) {
+                let proved = tokio::time::timeout(GROWS_WITHIN, self.proved_step(wanted, &up_to_date));
+                step = proved.await.unwrap_or(Step::None);
             }
             let group = self.group();
             if step != Step::None {
@@ -162,6 +184,39 @@ impl AnyReplica {
             changed.map(|_| ()).map_err(|error| unchanged(error.to_string()))
         }
         .boxed()
+    }
+
+    /// Writes an empty entry, and returns the next step as soon as the logs of enough `up_to_date` members have grown. Any
+    /// entry counts, because a member of a busy group may always be a little behind.
+    async fn proved_step(&self, wanted: &BTreeSet<u64>, up_to_date: &BTreeSet<u64>) -> Step {
+        let mut metrics = self.metrics();
+        let before = self.log_ends();
+        // A busy group may take long to apply the entry, which does not matter here.
+        let mut written = pin!(self.raft().write_blank().fuse());
+        loop {
+            let ends = self.log_ends();
+            let grown = up_to_date.iter().copied().filter(|server| ends.get(server) > before.get(server));
+            let step = next_step(self.server_id(), wanted, &self.membership(), &grown.collect());
+            if step != Step::None {
+                return step;
+            }
+            let has_failed = tokio::select! {
+                biased;
+                written = &mut written => written.is_err(),
+                changed = metrics.changed() => changed.is_err(),
+            };
+            if has_failed {
+                return Step::None;
+            }
+        }
+    }
+
+    /// Returns the index of the last entry that each member has acknowledged to this leader.
+    fn log_ends(&self) -> BTreeMap<u64, u64> {
+        let metrics = self.metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.replication.iter().flatten();
+        members.filter_map(|(server, matched)| Some((*server, matched.as_ref()?.index()))).collect()
     }
 }
 

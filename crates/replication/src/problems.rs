@@ -1,5 +1,6 @@
 //! The last errors of a group's requests to its peers, for the leader's reports.
 
+use crate::peer_handler::DISK_EXHAUSTED;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -66,6 +67,11 @@ impl PeerProblems {
         *self.append.lock() = why;
     }
 
+    /// Records that an append without entries succeeded. A peer with a full disk accepts those, so that problem stays.
+    pub(crate) fn note_heartbeat(&self) {
+        self.append.lock().take_if(|why| !why.ends_with(DISK_EXHAUSTED));
+    }
+
     /// Records that part of the group's rows was copied.
     pub(crate) fn note_copied_part(&self) {
         let mut copy = self.copy.lock();
@@ -79,6 +85,7 @@ impl PeerProblems {
     }
 
     pub(crate) fn note_complete_copy(&self) {
+        self.note_append(None);
         let mut copy = self.copy.lock();
         *copy = CopyProblem { completed: copy.completed.saturating_add(1), ..CopyProblem::default() };
     }

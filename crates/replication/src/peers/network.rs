@@ -156,11 +156,18 @@ impl PeerNetwork {
     }
 
     /// Records why the last append failed, or that it succeeded, for the status of the peer.
-    fn note<T>(problems: &PeerProblems, result: Result<T, RPCError<Types>>) -> Result<T, RPCError<Types>> {
+    fn note<T>(
+        problems: &PeerProblems,
+        is_heartbeat: bool,
+        result: Result<T, RPCError<Types>>,
+    ) -> Result<T, RPCError<Types>> {
         /// openraft puts this in front of the reason. It is omitted, because the reason says the same.
         const UNREACHABLE: &str = "Unreachable node: ";
-        let why = result.as_ref().err().map(ToString::to_string);
-        problems.note_append(why.map(|why| why.strip_prefix(UNREACHABLE).map(str::to_owned).unwrap_or(why)));
+        match result.as_ref().map_err(ToString::to_string) {
+            Ok(_) if is_heartbeat => problems.note_heartbeat(),
+            Ok(_) => problems.note_append(None),
+            Err(why) => problems.note_append(Some(why.strip_prefix(UNREACHABLE).unwrap_or(&why).to_owned())),
+        }
         result
     }
 
@@ -319,7 +326,8 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<AppendResponse, RPCError<Types>> {
         let (sent, last) = (self.before(&rpc), last_of(&rpc));
-        Self::note(&self.problems, self.wait_append(self.send_append(&rpc).await, sent, last).await)
+        let taken = self.wait_append(self.send_append(&rpc).await, sent, last).await;
+        Self::note(&self.problems, rpc.entries.is_empty(), taken)
     }
 
     fn stream_append<'s, S>(
@@ -355,7 +363,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
                 let is_given_up = matches!(answer, Err(RequestError::TooSlow { .. }));
                 let answer = async move {
                     let taken = network.wait_append(answer, before, last).await;
-                    Ok((Self::note(&network.problems, taken)?, prev, last))
+                    Ok((Self::note(&network.problems, prev == last, taken)?, prev, last))
                 };
                 Append { last, is_given_up, answer: answer.boxed() }
             });
@@ -530,9 +538,9 @@ mod tests {
     fn the_problem_of_a_peer_is_its_own_refusal() {
         let refused = RequestError::Refused { address: "a:1".to_owned(), why: COPIES_ROWS.to_owned() };
         let problems = PeerProblems::default();
-        assert!(PeerNetwork::note::<()>(&problems, Err(unreachable(&refused))).is_err());
+        assert!(PeerNetwork::note::<()>(&problems, true, Err(unreachable(&refused))).is_err());
         assert_eq!(problems.append(), format!("a:1 did not handle the request: {COPIES_ROWS}"));
-        assert!(PeerNetwork::note(&problems, Ok(())).is_ok());
+        assert!(PeerNetwork::note(&problems, true, Ok(())).is_ok());
         assert_eq!(problems.append(), "");
     }
 

@@ -3,6 +3,7 @@
 mod codec;
 mod codec_frozen;
 mod damage;
+mod full_disks;
 mod group;
 mod leaving;
 mod log_store;
