@@ -65,6 +65,7 @@ impl<'a> Known<'a> {
         let why = match self.recent(node) {
             None => "is down",
             Some(_) if self.view.stopping.contains(&node) => "is stopping",
+            Some(seen) if seen.disk.is_short => "is short of disk space",
             Some(_) => "is catching up",
         };
         format!("{} {why}", label(self.state, node))

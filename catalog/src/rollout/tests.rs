@@ -89,12 +89,19 @@ impl Grid {
 #[test]
 fn a_node_is_needed_while_another_one_stops_is_down_or_catches_up() {
     type Fault = fn(&mut Grid);
-    let faults: [(Fault, _); 4] = [
+    let faults: [(Fault, _); 5] = [
         (|grid| assert!(grid.view.stopping.insert(NodeId(2))), "is stopping"),
         (|grid| grid.silence(2), "is down"),
         (|grid| grid.leader().followers[0].lag_entries = 1_000_000, "is catching up"),
         // The leader's report is from before the restart.
         (|grid| grid.seen(2).replicas.clear(), "is catching up"),
+        (
+            |grid| {
+                grid.seen(2).disk.is_short = true;
+                grid.leader().followers[0].problem = "its disk is full".to_owned();
+            },
+            "is short of disk space",
+        ),
     ];
     for (fault, text) in faults {
         let [mut three, mut five] = [3, 5].map(Grid::new);
