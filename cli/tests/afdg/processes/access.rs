@@ -19,6 +19,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
+use afdg_test_waiting::eventually;
 use afdg_tests::processes::Processes;
 use afdg_types::{AgentRef, CallError, MessageId, Reason};
 use anyhow::{Result, ensure};
@@ -219,7 +220,8 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
     for (reason, at_least) in [("ACCESS_DENIED", 19), ("NOT_AUTHENTICATED", 17), ("TLS_HANDSHAKE", 1)] {
         metrics::check_refusals(probe, reason, at_least).await?;
     }
-    metrics::check(started.probes.values()).await?;
+    // A scrape can lack the metrics that are measured in the background or with a timeout, such as a group's lag.
+    eventually(async || metrics::check(started.probes.values()).await).await?;
     grid.finish()
 }
 
