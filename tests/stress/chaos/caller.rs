@@ -47,6 +47,8 @@ pub struct Counts {
     pub repeats: u64,
     /// Attempts without an answer, by reason.
     pub reasons: BTreeMap<&'static str, u64>,
+    /// Attempts with an internal error, by its text. That reason has many causes.
+    pub internal: BTreeMap<String, u64>,
 }
 
 /// Calls the extensions of a grid.
@@ -309,6 +311,9 @@ impl Caller {
                     }
                     // No fault may be blamed on a handler of the workloads.
                     Reason::HandlerPanicked => self.tell_wrong(format!("{path}, key {key:?}: {error:?}")),
+                    Reason::Internal => {
+                        *self.counts.lock().internal.entry(error.message.clone()).or_default() += 1;
+                    }
                     _ => {}
                 }
             }

@@ -60,6 +60,9 @@ impl Report {
             counts.reasons.iter().map(|(reason, count)| format!("{reason} {count}")).collect();
         let probes: usize = self.answers.values().map(Vec::len).sum();
         writeln!(f, "attempts without answer: {}", or_none(&reasons.join(", ")))?;
+        for (text, count) in &counts.internal {
+            writeln!(f, "  INTERNAL {count}: {text}")?;
+        }
         writeln!(f, "probes of slots: {probes} answered")
     }
 
