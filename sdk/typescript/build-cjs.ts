@@ -1,10 +1,10 @@
-// Adds dist/cjs, the package as CommonJS. Jest can't load ES modules by default, and neither can `require` in Node 20.
+// Adds dist/cjs, the package as CommonJS. Jest can't load ES modules by default.
 
 import { cpSync, readdirSync, writeFileSync } from "node:fs";
 import { buildSync } from "esbuild";
 
 const FOLDER = "dist/cjs";
-const options = { bundle: true, format: "cjs", outdir: FOLDER, target: "es2023", keepNames: true } as const;
+const options = { bundle: true, format: "cjs", outdir: FOLDER, target: "es2025", keepNames: true } as const;
 
 buildSync({ ...options, entryPoints: ["src/browser.ts"], platform: "browser" });
 buildSync({

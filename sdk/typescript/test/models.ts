@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { agent, type Call, eventSourced, list } from "afdg";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { z } from "zod";
 
 export interface Kind {
@@ -41,7 +41,9 @@ export function kinds(depth = 3): fc.Arbitrary<Kind> {
   const parts = kinds(depth - 1);
   const objects = fc.dictionary(
     fc.constantFrom("a", "value", "big_number", "camelCase", "kind"),
-    fc.tuple(parts, fc.constantFrom("required", "optional", "default"), fc.nat()),
+    parts.chain((kind) =>
+      fc.tuple(fc.constant(kind), fc.constantFrom("required", "optional", "default"), kind.values),
+    ),
     { minKeys: 1, maxKeys: 3 },
   );
   const collection = (sort: string, from: typeof parts, create: (item: Kind) => Kind) =>
@@ -87,11 +89,11 @@ export function kinds(depth = 3): fc.Arbitrary<Kind> {
   );
 }
 
-function objectOf(fields: Record<string, [Kind, string, number]>, tag?: string) {
+function objectOf(fields: Record<string, [Kind, string, unknown]>, tag?: string) {
   const shape: Record<string, z.ZodType> = tag ? { type: z.literal(tag) } : {};
   const parts: Record<string, fc.Arbitrary<unknown>> = tag ? { type: fc.constant(tag) } : {};
-  for (const [name, [{ schema, values }, absence, seed]] of Object.entries(fields)) {
-    const fallback = () => fc.sample(values, { seed, numRuns: 1 })[0];
+  for (const [name, [{ schema, values }, absence, example]] of Object.entries(fields)) {
+    const fallback = () => structuredClone(example);
     shape[name] = { optional: schema.optional(), default: schema.default(fallback) }[absence] ?? schema;
     parts[name] = values;
   }

@@ -3,7 +3,7 @@
 
 import test from "node:test";
 import { TestGrid } from "afdg";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { checkRelay, kinds, relayOf } from "./models.js";
 
 const cases = kinds().chain(({ schema, values }) =>

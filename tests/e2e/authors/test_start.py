@@ -29,7 +29,7 @@ START_SECONDS_MAX = 850
         ("python", "My Shop", ["cargo", "cc"], "'My Shop' can't be a project's name"),
         ("python", "shop", ["cc"], "install Rust"),
         ("python", "shop", ["cargo"], "no C compiler"),
-        ("typescript", "shop", ["cargo", "cc"], "install Node.js 20.6 or later"),
+        ("typescript", "shop", ["cargo", "cc"], "install Node.js 26 or later"),
         ("typescript", "shop", ["cargo", "cc", "node", "npm"], "Node.js 18.19.0 is too old"),
     ],
 )

@@ -6,8 +6,7 @@ from pathlib import Path
 
 from support import tools
 
-# Both run on Node 20.19.4 and later.
-NODE_VERSIONS = {"kafkajs": "2.2.4", "@platformatic/kafka": "1.35.0"}
+NODE_VERSIONS = {"kafkajs": "2.2.4", "@platformatic/kafka": "2.20.0"}
 # These options shorten the start of short-lived programs.
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]
 

@@ -3,13 +3,6 @@
 import { createServer } from "node:http2";
 import { createEndpointHandler, workflow } from "@restatedev/restate-sdk";
 
-// The SDK needs this function of Node 22. With it, both systems can use the same Node.
-Promise.withResolvers ??= () => {
-  const resolvers = {};
-  const promise = new Promise((resolve, reject) => Object.assign(resolvers, { resolve, reject }));
-  return { promise, ...resolvers };
-};
-
 const booking = workflow({
   name: "Booking",
   handlers: {

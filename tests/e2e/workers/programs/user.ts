@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 import { Client } from "afdg";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Billing } from "./billing.js";
 import { checkRelay } from "./models.js";
 import { RELAYS } from "./relays.js";
@@ -13,7 +13,7 @@ const answers = createInterface(process.stdin)[Symbol.asyncIterator]();
 
 async function ask(what: string): Promise<string> {
   console.log(what);
-  return (await answers.next()).value;
+  return (await answers.next()).value ?? assert.fail("the test has ended");
 }
 
 const token = await ask("token");
@@ -21,7 +21,7 @@ const client = new Client(endpoints, { token });
 
 async function checkValues() {
   for (const { type, values } of RELAYS) {
-    const samples = fc.sample(values, { seed: 1, numRuns: 4 });
+    const samples = await fc.sample(values, { seed: 1, numRuns: 4 });
     await Promise.all(samples.map((value, key) => checkRelay(client, type.at(`${key}`), value)));
   }
 }
