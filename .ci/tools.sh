@@ -2,7 +2,7 @@
 # The cache of .ci/run, and the linters that it installs there in pinned versions.
 
 declare -A conda_versions=([actionlint]=1.7.12 [cargo-deny]=0.19.0 [cargo-machete]=0.9.1)
-npm_packages=(@biomejs/biome@2.6.11 remark-cli@12.0.1 remark-validate-links@13.1.0)
+npm_packages=(@biomejs/biome@2.6.13 remark-cli@12.0.1 remark-validate-links@13.1.0)
 cargo_fuzz_version=0.13.2
 npm_folder=$cache/npm-lint
 
@@ -27,7 +27,7 @@ forget_builds_of_other_checkouts() {
   local record=$CARGO_TARGET_DIR/checkout
   mkdir -p "$CARGO_TARGET_DIR"
   [ "$(cat "$record" 2>/dev/null)" != "$PWD" ] || return 0
-  find "$CARGO_TARGET_DIR" -path '*/.fingerprint/afdg-*' -prune -exec rm -r {} +
+  find "$CARGO_TARGET_DIR" -path '*/build/afdg-*/fingerprint' -prune -exec rm -r {} +
   echo "$PWD" >"$record"
 }
 

@@ -10,10 +10,10 @@
 #   --build-arg BUILD_IMAGE=rust@sha256:... --build-arg RUNTIME_IMAGE=debian@sha256:...
 # The runtime image needs only glibc, at least as new as the build image's. It needs neither curl nor a probe
 # binary, because the kubelet checks health over gRPC.
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 ARG PYTHON_IMAGE=python:3.13-slim-bookworm
-ARG NODE_IMAGE=node:24-bookworm-slim
+ARG NODE_IMAGE=node:26-bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source

@@ -32,7 +32,7 @@ jobs:
     timeout-minutes: 120
     env:
       # The compiler and the settings of deploy/Dockerfile.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
       CARGO_PROFILE_RELEASE_LTO: fat
       CARGO_PROFILE_RELEASE_OPT_LEVEL: "3"
       MACOSX_DEPLOYMENT_TARGET: "11.0"
@@ -46,7 +46,7 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-node@v5
         with:
-          node-version: "20"
+          node-version: "26"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
 
       - name: Build for Linux

@@ -399,7 +399,7 @@ impl Context {
     ) -> Result<TurnSchedule, ScheduleError> {
         check_name(&name)?;
         let Schedule { when, missed } = schedule;
-        if DueTimes::new(&when)?.first(self.now_ms).is_none() {
+        if DueTimes::of_new_schedule(&when)?.first(self.now_ms).is_none() {
             return Err(ScheduleError::NeverDue);
         }
         let Target { agent, method, request } = target;

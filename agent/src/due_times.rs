@@ -4,16 +4,17 @@
 //! invalid schedules, region leaders and [`crate::testing::TestGrid`] use it to fire them. The time zone
 //! database is the one with which the program was built.
 
+mod cron;
+
 use crate::schedule::ScheduleError;
 use afdg_types::{
     Missed, Timing, When,
     limits::{
-        SCHEDULE_CRON_BYTES_MAX, SCHEDULE_FIRINGS_AT_ONCE_MAX, SCHEDULE_LATE_MS_MAX, SCHEDULE_PERIOD_MS_MAX,
-        SCHEDULE_PERIOD_MS_MIN, SCHEDULE_ZONE_BYTES_MAX,
+        SCHEDULE_FIRINGS_AT_ONCE_MAX, SCHEDULE_LATE_MS_MAX, SCHEDULE_PERIOD_MS_MAX, SCHEDULE_PERIOD_MS_MIN,
+        SCHEDULE_ZONE_BYTES_MAX,
     },
 };
-use croner::parser::{CronParser, Seconds, Year};
-use jiff::{Timestamp, Zoned, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 
 /// The due times of one schedule; all times are milliseconds since the Unix epoch.
 pub struct DueTimes {
@@ -37,6 +38,14 @@ pub struct Firing {
 }
 
 impl DueTimes {
+    /// Like [`Self::new`], but refuses the mistakes that only stored schedules may have.
+    pub(crate) fn of_new_schedule(when: &When) -> Result<Self, ScheduleError> {
+        if let Timing::Cron { text, .. } = &when.timing {
+            cron::parse(text)?;
+        }
+        Self::new(when)
+    }
+
     pub fn new(when: &When) -> Result<Self, ScheduleError> {
         let calendar = match &when.timing {
             Timing::Every { period_ms }
@@ -46,7 +55,7 @@ impl DueTimes {
             }
             Timing::Every { period_ms } => Calendar::Every { period_ms: *period_ms },
             Timing::Cron { text, zone } => {
-                Calendar::Cron { cron: Box::new(parse_cron(text)?), zone: parse_zone(zone)? }
+                Calendar::Cron { cron: Box::new(cron::parse_stored(text)?), zone: parse_zone(zone)? }
             }
         };
         Ok(Self { calendar, start_ms: when.start_ms, until_ms: when.until_ms.unwrap_or(u64::MAX) })
@@ -108,15 +117,6 @@ impl DueTimes {
     }
 }
 
-fn parse_cron(text: &str) -> Result<croner::Cron, ScheduleError> {
-    let wrong = |why: String| ScheduleError::Cron { text: shown(text), why };
-    if text.len() > SCHEDULE_CRON_BYTES_MAX {
-        return Err(wrong(format!("it has {} bytes; at most {SCHEDULE_CRON_BYTES_MAX}", text.len())));
-    }
-    let parser = CronParser::builder().seconds(Seconds::Optional).year(Year::Optional).build();
-    parser.parse(text).map_err(|error| wrong(error.to_string()))
-}
-
 fn parse_zone(name: &str) -> Result<TimeZone, ScheduleError> {
     let known = (name.len() <= SCHEDULE_ZONE_BYTES_MAX).then(|| TimeZone::get(name).ok()).flatten();
     known.ok_or_else(|| ScheduleError::Zone { zone: shown(name) })
@@ -126,12 +126,12 @@ fn shown(text: &str) -> String {
     text.chars().take(80).collect::<String>().escape_debug().to_string()
 }
 
-fn at(second: u64, zone: &TimeZone) -> Option<Zoned> {
+fn at(second: u64, zone: &TimeZone) -> Option<ZonedDateTime> {
     let timestamp = Timestamp::from_second(i64::try_from(second).ok()?).ok()?;
-    Some(timestamp.to_zoned(zone.clone()))
+    Some(timestamp.to_zoned_datetime(zone.clone()))
 }
 
-fn ms_of(time: &Zoned) -> Option<u64> {
+fn ms_of(time: &ZonedDateTime) -> Option<u64> {
     u64::try_from(time.timestamp().as_millisecond()).ok()
 }
 

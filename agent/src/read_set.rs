@@ -96,7 +96,7 @@ pub fn entity_of(key: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn key(random: &mut StdRng) -> Bytes {
         let length = random.random_range(0..4);

@@ -1,5 +1,7 @@
 //! The life of a catalog server: start, run, drain.
 
+#![expect(clippy::result_large_err, reason = "a server fails at most once, and its error type is public")]
+
 use crate::{
     announce::Announcer,
     applied_routes::AppliedRoutes,

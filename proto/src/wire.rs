@@ -211,7 +211,7 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
     use prost::Message;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn read(message: &[u8]) -> Result<Vec<(u32, Value<'_>)>, MalformedField> {
         fields(message).map(|field| field.map(|field| (field.number, field.value))).collect()

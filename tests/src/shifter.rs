@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use afdg_proto::pb::admin::{ListRegionsResponse, Region};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::{
     collections::BTreeSet,
     ops::{Range, RangeInclusive},
@@ -113,7 +113,7 @@ async fn request(cluster: &Cluster, listed: &ListRegionsResponse, random: &mut S
         |id: &u64| listed.changes.iter().any(|change| change.kind == "merge" && change.region == *id);
     let staying: Vec<u64> =
         listed.regions.iter().map(|region| region.id).filter(|id| !is_leaving(id)).collect();
-    let chosen: Vec<u64> = staying.choose_multiple(random, 2).copied().collect();
+    let chosen: Vec<u64> = staying.sample(random, 2).copied().collect();
     match chosen[..] {
         [] => Ok(()),
         [region, other] if staying.len() > random.random_range(*REGIONS.start()..*REGIONS.end()) => {

@@ -90,7 +90,7 @@ impl Drop for Taken {
         let Seats { surplus, taken, returned, .. } = &*self.seats;
         taken.fetch_sub(1, Relaxed);
         returned.fetch_add(1, Relaxed);
-        if surplus.fetch_update(Relaxed, Relaxed, |surplus| surplus.checked_sub(1)).is_ok()
+        if surplus.try_update(Relaxed, Relaxed, |surplus| surplus.checked_sub(1)).is_ok()
             && let Some(permit) = self.permit.take()
         {
             permit.forget();

@@ -1,4 +1,5 @@
 use super::*;
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 fn every(period_ms: u64) -> When {
@@ -167,4 +168,48 @@ fn what_is_no_schedule_is_refused_with_what_is_wrong() {
     let began = Instant::now();
     assert_eq!(times(&cron("0 0 30 2 *", "UTC")).first(ms("2026-01-01T00:00:00Z")), None);
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+}
+
+fn first_five(times: &DueTimes) -> Vec<u64> {
+    let first = times.first(ms("2026-01-01T00:00:00Z"));
+    let found: Vec<u64> = std::iter::successors(first, |due_ms| times.after(*due_ms)).take(5).collect();
+    assert_eq!(found.len(), 5);
+    found
+}
+
+#[test]
+fn empty_entries_and_steps_of_years_keep_their_meaning() {
+    for (text, meaning) in [
+        ("0 9, 5,,20 * *", "0 9 5,20 * *"),
+        ("0 0 13 * +,FRI", "0 0 13 * +5"),
+        ("0 0 0 1 1 * */2", "0 0 0 1 1 * 2027-2099/2"),
+    ] {
+        let new = DueTimes::of_new_schedule(&cron(text, "UTC")).unwrap();
+        assert_eq!(first_five(&new), first_five(&times(&cron(meaning, "UTC"))), "{text}");
+    }
+}
+
+#[test]
+fn a_mistake_is_refused_in_a_new_schedule_and_keeps_its_due_times_in_a_stored_one() {
+    for (text, meaning) in [
+        ("0 0 * * jan", "0 0 * * 1"),
+        ("0 0 * mon *", "0 0 * 1 *"),
+        ("0 0 * * */FRI", "0 0 * * 0,5"),
+        ("0 0 * * 1,L", "0 0 * * 1"),
+        ("0 0 1 * L", "0 0 1 * *"),
+        ("0 0 , * MON", "0 0 * * 1"),
+        ("0 0 15WL * *", "0 0 15W * *"),
+        ("0 0 * * 5#2L", "0 0 * * 5#L"),
+    ] {
+        let when = cron(text, "UTC");
+        assert_matches!(
+            DueTimes::of_new_schedule(&when).map(drop),
+            Err(ScheduleError::Cron { .. }),
+            "{text}"
+        );
+        assert_eq!(first_five(&times(&when)), first_five(&times(&cron(meaning, "UTC"))), "{text}");
+    }
+    for never_due in ["0 0 * * L", "0 0 , * *", "0 , * * *", "0 0 1 * +L"] {
+        assert!(DueTimes::new(&cron(never_due, "UTC")).is_err(), "{never_due}");
+    }
 }

@@ -13,7 +13,7 @@ use crate::{
 use afdg_types::{AgentRef, CallError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{
     collections::BTreeSet,
     sync::{

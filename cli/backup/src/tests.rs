@@ -9,7 +9,7 @@ use crate::{
 use afdg_proto::pb::admin::{MissingRegion, Row, Snapshot, TopicList};
 use afdg_types::{Slot, TopicId, segments::SegmentId, topics::PartitionId};
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const DAY_MS: u64 = 86_400_000;
 

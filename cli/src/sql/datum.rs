@@ -50,7 +50,7 @@ impl Datum {
     }
 
     pub fn packed(self) -> Self {
-        postcard::to_stdvec(&self).map_or(self, |packed| Self::Packed(packed.into()))
+        postcard::to_vec(&self).map_or(self, |packed| Self::Packed(packed.into()))
     }
 
     /// Returns `None` if the text is not JSON, or is nested too deeply.

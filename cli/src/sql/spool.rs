@@ -107,7 +107,7 @@ impl Spool {
         if self.declared.is_none() {
             self.tally.add_object(&row.fields, &self.names);
         }
-        let encoded = postcard::to_stdvec(row)?;
+        let encoded = postcard::to_vec(row)?;
         self.file.write_all(&encoded.len().to_le_bytes()).context(WRITE_FAILED)?;
         self.file.write_all(&encoded).context(WRITE_FAILED)?;
         self.rows += 1;

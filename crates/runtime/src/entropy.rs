@@ -1,6 +1,6 @@
 //! Randomness.
 
-use rand::Rng;
+use rand::RngExt;
 
 pub trait Entropy: Send + Sync + 'static {
     fn random_u128(&self) -> u128;

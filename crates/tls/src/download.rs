@@ -205,7 +205,7 @@ mod tests {
             // The listener is both the proxy and the provider.
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let proxies =
-                Matcher::builder().https(format!("http://{}", listener.local_addr().unwrap())).build();
+                Matcher::builder().https(format!("http://{}", listener.local_addr().unwrap())).build_lossy();
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(is_trusted.then(|| own.cert.der().clone()));
             let (download, url) =

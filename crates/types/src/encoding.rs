@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use std::fmt::Display;
+use std::{error::Error, fmt::Display};
 
 /// The value can't be encoded. Happens only because of a defect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,7 +36,7 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Result<Bytes, En
     const CAPACITY: usize = 256;
     let mut encoded = Vec::with_capacity(CAPACITY);
     encoded.push(version);
-    let encoded = postcard::to_extend(value, encoded).map_err(|error| EncodeError(error.to_string()))?;
+    postcard::to_extend(value, &mut encoded).map_err(|error| EncodeError(error.to_string()))?;
     // The bytes may stay in memory for long, so drop the spare capacity of the vector.
     Ok(Bytes::from(encoded.into_boxed_slice()))
 }
@@ -55,6 +55,7 @@ pub fn decode<T: DeserializeOwned>(version: u8, what: impl Display, bytes: &[u8]
         Ok((_, rest)) => {
             Err(DecodeError::malformed(what, format_args!("{} bytes are left over", rest.len())))
         }
-        Err(error) => Err(DecodeError::malformed(what, error)),
+        // Of a lack of bytes, only the source says what it is.
+        Err(error) => Err(DecodeError::malformed(what, error.source().unwrap_or(&error))),
     }
 }

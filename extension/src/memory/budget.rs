@@ -33,7 +33,7 @@ impl Budget {
     pub(super) fn add(&self, bytes: usize, level: usize) -> bool {
         // A failure must not count even briefly, or a large request would make a small one fail.
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= level);
-        self.used.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.used.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     pub(super) fn remove(&self, bytes: usize) {

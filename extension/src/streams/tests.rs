@@ -113,7 +113,7 @@ impl Extension {
         });
         let origin = Origin::new(Some(caller.into()), BTreeMap::new()).unwrap();
         let holder = Holder::from(caller);
-        let holder = Some(&holder).filter(|_| caller.starts_with("jwt:"));
+        let holder = caller.starts_with("jwt:").then_some(&holder);
         let client = Client { origin: &origin, holder, per_second_max: holder.map(|_| 1), check_access };
         self.streams.open(request, CursorFields::default(), client).await
     }

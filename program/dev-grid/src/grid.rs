@@ -405,6 +405,7 @@ impl DevGrid {
         join_all(self.catalogs.into_values().map(afdg_catalog::Running::drain)).await;
     }
 
+    #[expect(clippy::result_large_err, reason = "a server fails at most once, and its error type is public")]
     async fn start_one_node(
         &self,
         config: RegionNodeConfig,

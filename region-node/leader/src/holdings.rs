@@ -98,7 +98,7 @@ impl Held {
     /// Returns what the caller holds besides this message, or `None` if a record has caused it. Records are never held back
     /// for a share: their subscription would fill the room with later records, and starve them.
     pub fn others(&self) -> Option<Amount> {
-        let all = Some(self.counts.amount()).filter(|_| !self.is_of_record)?;
+        let all = (!self.is_of_record).then(|| self.counts.amount())?;
         Some(Amount::new(all.messages() - 1, all.bytes() - self.bytes))
     }
 

@@ -181,7 +181,7 @@ impl Shared {
             let (role, since) = (*roles.borrow_and_update(), Instant::now());
             if std::mem::replace(is_counted, !role.is_active()) != *is_counted {
                 let counted = |count: usize| Some(if *is_counted { count + 1 } else { count - 1 });
-                let _ = self.inactive.fetch_update(Relaxed, Relaxed, counted);
+                let _ = self.inactive.try_update(Relaxed, Relaxed, counted);
             }
             loaded.host.set_staffing(staffing_of(role));
             tokio::select! {

@@ -1,5 +1,7 @@
 //! The life of a region node: config, start, serve, drain.
 
+#![expect(clippy::result_large_err, reason = "a server fails at most once, and its error type is public")]
+
 mod catalog_copy;
 mod data_folder;
 pub mod declared;

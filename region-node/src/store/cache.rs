@@ -141,8 +141,8 @@ impl RowCache {
 
     /// Removes all rows of a region. Called when a snapshot has replaced them.
     pub fn forget(&self, region: RegionId) {
-        for stripe in 0..STRIPES {
-            self.stripes[stripe].lock().begun += 1;
+        for stripe in self.stripes.iter() {
+            stripe.lock().begun += 1;
         }
         if let Err(error) = self.rows.invalidate_entries_if(move |key, _| key.region == region) {
             tracing::debug!(%error, "forgetting a region's rows one by one failed: forgetting all");

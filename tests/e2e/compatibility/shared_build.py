@@ -25,9 +25,11 @@ class SharedBuild:
         # Build scripts have their own copies of some crates, with fewer features.
         for message in sorted(messages, key=lambda message: len(message.get("features", []))):
             self._paths.update(message.get("linked_paths", []))
-            for file in (Path(name) for name in message.get("filenames", []) if name.endswith(".rlib")):
-                self._libraries[message["target"]["name"]] = file
-                if file.parent.name == "deps":
+            for file in map(Path, message.get("filenames", [])):
+                if file.suffix == ".rlib":
+                    self._libraries[message["target"]["name"]] = file
+                # Each crate has a folder of its own.
+                if file.parent.name == "out":
                     self._paths.add(f"dependency={file.parent}")
 
     def library(self, package: Path) -> None:

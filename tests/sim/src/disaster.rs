@@ -13,7 +13,7 @@ use crate::{
     survivors::{Counts, Holdings},
 };
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ use afdg_runtime::{Disk, DiskUse};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use process::ProcessDisk;
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,

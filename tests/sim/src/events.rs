@@ -78,7 +78,7 @@ impl Events {
     pub fn add(&self, what: &'static str, number: u64) {
         let mut shared = self.lock();
         *shared.counts.entry(what).or_default() += number;
-        shared.recent.extend(Some(what).filter(|_| number > 0));
+        shared.recent.extend((number > 0).then_some(what));
     }
 
     /// Calls `each` with the names that were counted since the last call.

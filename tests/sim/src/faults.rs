@@ -10,7 +10,7 @@ use crate::{
     referee::Referee,
 };
 use afdg_types::limits::FORMAT_VERSION;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use std::{io, ops::Range, sync::Arc, time::Duration};
 

@@ -18,7 +18,7 @@ use afdg_replication::Substitutes;
 use afdg_runtime::{Entropy, World};
 use afdg_types::limits::FORMAT_VERSION;
 use parking_lot::Mutex;
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::{future::Future, pin::Pin, sync::Arc, task::Poll, time::Duration};
 use tokio::{runtime::Runtime, sync::Notify, time::Instant};
 

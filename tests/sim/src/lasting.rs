@@ -9,7 +9,7 @@ use crate::{
 use afdg_catalog_machine::CatalogState;
 use afdg_replication::DiskSpace;
 use afdg_types::{NodeId, RegionId};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -192,7 +192,7 @@ impl Onset {
     /// Restarts the dead nodes.
     pub fn end(self, now_ns: u64, hosts: &mut [Host]) {
         for victim in self.failed {
-            hosts[victim].start_at = Some(now_ns).filter(|_| !hosts[victim].is_up());
+            hosts[victim].start_at = (!hosts[victim].is_up()).then_some(now_ns);
         }
     }
 
@@ -208,7 +208,7 @@ impl Onset {
         let nodes = regions.flat_map(|(_, region)| &region.replicas);
         let nodes = nodes.filter(|node| moved.is_none_or(|(_, from)| from != Some(**node)));
         let candidates: BTreeSet<usize> = nodes.filter_map(|node| host_of(catalog, hosts, *node)).collect();
-        Vec::from_iter(candidates).choose_multiple(&mut self.random, count).copied().collect()
+        Vec::from_iter(candidates).sample(&mut self.random, count).copied().collect()
     }
 
     /// Returns all nodes of a region but one, which shares another region that can do without them. If the preferred leader

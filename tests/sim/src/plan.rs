@@ -4,7 +4,7 @@
 
 use crate::{disaster::Left, faults::Fault, lasting::Lasting};
 use afdg_types::{Feature, limits::FORMAT_VERSION};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

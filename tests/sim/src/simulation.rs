@@ -19,7 +19,7 @@ use crate::{
 use afdg_catalog_machine::CatalogState;
 use afdg_replication::row_store::CheckpointStore;
 use afdg_types::{limits::FORMAT_VERSION, planted};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use afdg_replication::row_store::{
 use afdg_types::Rows;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 /// The store of one host. Survives the host's processes. Cheap to clone.

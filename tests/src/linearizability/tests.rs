@@ -1,5 +1,5 @@
 use super::*;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(20);

@@ -4,7 +4,7 @@ use super::{
     LEFT, RIGHT, TURNS_MAX,
     v1::{Calls, Plan},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// A plan begins no further calls once it has this many turns.
 const TURNS_TARGET: u64 = 5;

@@ -3,7 +3,7 @@
 use crate::chaos::caller::{Called, Outcome};
 use afdg_tests::linearizability::{History, Model, Operation};
 use parking_lot::Mutex;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use std::collections::BTreeMap;
 
 /// The histories of all agents of one workload.

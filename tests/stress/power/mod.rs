@@ -33,7 +33,7 @@ use ballast::Ballast;
 use clap::Args;
 use clients::Clients;
 use disk::{Disk, Loss, Losses};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use rustix::io::Errno;
 use std::{
     ffi::OsString,

@@ -2,7 +2,7 @@
 
 use crate::group::*;
 use afdg_groups::{wire::*, *};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::BTreeSet;
 
 const CONSUMERS: usize = 4;

@@ -161,7 +161,7 @@ impl DatabaseTree {
         })?;
         let (old, new) = (size(old.as_deref()) as u64, size(value) as u64);
         let resize = |bytes: u64| Some((bytes + new).saturating_sub(old));
-        let _always_ok = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resize);
+        let _always_ok = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, resize);
         if new < old && self.database.is_tight.load(Ordering::Relaxed) {
             self.database.write(compaction::clean_one_page)?;
         }

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use crate::row_store::{CheckpointStore, MemoryStore};
     use afdg_types::Rows;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn store() -> Arc<RowStore> {
         Arc::new(RowStore::open(MemoryStore::default().tree(1).unwrap()).unwrap())

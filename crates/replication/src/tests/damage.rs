@@ -20,7 +20,7 @@ use afdg_runtime::{Audience, Http2Limits, Net, RealDisk, Tasks, TcpNet, serve};
 use afdg_types::Role;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::{
     collections::BTreeMap,
     fs,

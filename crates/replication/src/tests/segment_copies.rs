@@ -9,7 +9,7 @@ use afdg_types::{
     topics::PartitionId,
 };
 use bytes::Bytes;
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::{fs, os::unix::fs::FileExt, path::PathBuf};
 
 const MIB: usize = 1 << 20;

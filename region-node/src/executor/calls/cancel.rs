@@ -18,7 +18,7 @@ pub(super) async fn cancel_from(
     callee: AgentRef,
     id: MessageId,
 ) -> Infallible {
-    let Some(until_ms) = until_ms else { return std::future::pending().await };
+    let Some(until_ms) = until_ms else { std::future::pending().await };
     let left_ms = until_ms.saturating_sub(router.now_ms());
     tokio::time::sleep(Duration::from_millis(left_ms)).await;
     loop {

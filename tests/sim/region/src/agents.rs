@@ -54,7 +54,7 @@ impl Task {
     }
 
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("a task can be encoded").into()
+        postcard::to_vec(self).expect("a task can be encoded").into()
     }
 }
 

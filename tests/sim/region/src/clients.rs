@@ -4,7 +4,7 @@ use crate::agents::{AGENTS, DO, FIRST_LEAF, READ, Step, Task, agent, count_of, m
 use afdg_region_leader::Overlay;
 use afdg_types::{AgentRef, CallError, MessageId, Missed, Reason, Retry, Rows};
 use bytes::Bytes;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use std::time::Duration;
 
 /// Messages without an answer at the same time.

@@ -17,7 +17,7 @@ use afdg_types::{
     Sending, SlotSet, shift::Ownership,
 };
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,

@@ -100,7 +100,7 @@ impl Operator {
     async fn reshape(&mut self) -> Option<()> {
         let listed = self.cluster.list_regions(limited(ListRegionsRequest {})).await.ok()?.into_inner();
         // Mostly waits for earlier changes, because a merge may cancel a split.
-        let regions = Some(listed.regions).filter(|_| listed.changes.is_empty() || self.random(8) == 0)?;
+        let regions = (listed.changes.is_empty() || self.random(8) == 0).then_some(listed.regions)?;
         let (region, actor, reason, dry_run) = (self.pick(&regions)?.id, actor(), actor(), false);
         if regions.len() <= 1 + self.random(REGIONS_MAX - 1) {
             self.cluster

@@ -5,7 +5,7 @@ use afdg_runtime::{AppendFile, Blocking, Disk, DiskUse, FilledEnd, FolderLock};
 use afdg_types::sometimes;
 use async_trait::async_trait;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::{
     collections::BTreeSet,
     io,

@@ -1,7 +1,7 @@
 //! The state of the links between hosts: latency, loss and cuts.
 
 use super::HostId;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use std::collections::BTreeSet;
 
 /// Minimum latency. The scheduler can run each host by itself for this time.

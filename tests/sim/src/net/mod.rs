@@ -141,7 +141,7 @@ impl Network {
 
     /// Resets one random connection, on both sides.
     pub fn reset_one(&self, now_ns: u64) {
-        use rand::Rng;
+        use rand::RngExt;
         let mut shared = self.lock();
         if shared.connections.is_empty() {
             return;

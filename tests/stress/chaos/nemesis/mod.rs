@@ -13,7 +13,7 @@ pub use testbed::{Testbed, TestbedOptions, forget_earlier_runs};
 
 use afdg_tests::hazard::v1::Ending;
 use clap::ValueEnum;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 /// Maximum change of a clock. Changes of more than 15 min would shorten the time for which message ids are
@@ -161,7 +161,7 @@ impl Fault {
             Kind::KillLeader => Self::KillLeader(random.random_range(0..1_000)),
             Kind::KillMajority => {
                 let most = servers.nodes.len() / 2 + 1;
-                Self::Kill(servers.nodes.choose_multiple(random, most).cloned().collect())
+                Self::Kill(servers.nodes.sample(random, most).cloned().collect())
             }
             Kind::KillAll => Self::Kill(servers.all.clone()),
             Kind::KillCatalogLeader => Self::KillCatalogLeader,
@@ -182,9 +182,9 @@ impl Fault {
                 let (from, to) = if random.random_bool(0.5) { (part, rest) } else { (rest, part) };
                 Self::Cut(from.into_iter().map(|server| (server, to.clone())).collect())
             }
-            Kind::LoneCatalog => Self::LoneCatalog(
-                servers.catalogs.choose_multiple(random, servers.catalogs.len()).cloned().collect(),
-            ),
+            Kind::LoneCatalog => {
+                Self::LoneCatalog(servers.catalogs.sample(random, servers.catalogs.len()).cloned().collect())
+            }
             Kind::Loss => {
                 let percent = random.random_range(LOSS_PERCENT);
                 Self::Loss { servers: some(random, &servers.all), percent }

@@ -8,7 +8,7 @@ use afdg_proto::pb::admin::{UpgradeClusterRequest, cluster_client::ClusterClient
 use afdg_tests::{PATIENCE, client::Client, processes::Processes};
 use afdg_types::limits::FORMAT_VERSION;
 use anyhow::ensure;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use std::time::Duration;
 use tokio::time::Instant;
 

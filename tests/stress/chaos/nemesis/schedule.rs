@@ -7,7 +7,7 @@
 use super::{Fault, Kind, Testbed, programs};
 use anyhow::Context;
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };

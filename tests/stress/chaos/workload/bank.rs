@@ -15,7 +15,7 @@ use afdg_example_bank::v1::{Balance, DepositRequest, GetBalanceRequest, Transfer
 use afdg_tests::linearizability::{Counter, CounterOp};
 use anyhow::ensure;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const LIMITS: Limits = Limits { name: "bank", agents: 1, operations_max: 400, unknown_max: 8 };

@@ -4,7 +4,7 @@ use super::{Client, LAST_READER, Workloads};
 use crate::chaos::history::{Book, Limits};
 use afdg_example_counter::v1::{AddRequest, Count, GetRequest};
 use afdg_tests::linearizability::{Counter, CounterOp};
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 pub const LIMITS: Limits = Limits { name: "counter", agents: 3, operations_max: 300, unknown_max: 8 };

@@ -17,7 +17,7 @@ pub use acknowledged::Acknowledged;
 use crate::chaos::{caller::Caller, history::Book, progress::Progress};
 use afdg_tests::linearizability::{Counter, List, Register};
 use bank::Bank;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use records::Records;
 use retry::Retries;
 use std::{sync::Arc, time::Duration};

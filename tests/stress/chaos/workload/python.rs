@@ -12,7 +12,7 @@ use afdg_example_counter::v1::{AddRequest, Count, GetRequest};
 use afdg_tests::linearizability::{Counter, CounterOp};
 use anyhow::ensure;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, sync::Arc};
 
 pub const ADDITIONS: &str = "additions in Python";

@@ -23,7 +23,7 @@ use afdg_tests::{
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use prost::Message;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const BATCHES: &str = "published batches";

@@ -8,7 +8,7 @@ use afdg_tests::{
         CompareAndSetRequest, CompareAndSetResponse, ReadRequest, Value, WriteRequest, WriteResponse,
     },
 };
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 pub const LIMITS: Limits = Limits { name: "register", agents: 3, operations_max: 200, unknown_max: 6 };

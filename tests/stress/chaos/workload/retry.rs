@@ -13,7 +13,7 @@ use crate::chaos::{
 use afdg_example_counter::v1::{AddRequest, Count};
 use afdg_tests::linearizability::{Counter, CounterOp};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::VecDeque, sync::Arc};
 
 const LIMITS: Limits = Limits { name: "retried", agents: 3, operations_max: 200, unknown_max: 8 };

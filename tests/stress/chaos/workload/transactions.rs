@@ -13,7 +13,7 @@ use afdg_types::CallError;
 use anyhow::{Result, bail};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::{Instant, sleep};
 

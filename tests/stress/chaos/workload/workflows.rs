@@ -19,7 +19,7 @@ use afdg_types::Reason;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 use tokio::time::{Instant, sleep};
 

@@ -1,7 +1,7 @@
 //! Writes the files that a power failure leaves of a [`Disk`].
 
 use super::{Change, Disk, File, Folder, Id, Node, ROOT, set_names};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{collections::BTreeSet, fs, path::Path};
 
 const SECTOR_BYTES: usize = 512;

@@ -8,7 +8,7 @@ use super::{
 use afdg_replication::row_store::StoreError;
 use anyhow::{Context, ensure};
 use rand::{
-    Rng,
+    RngExt,
     rngs::StdRng,
     seq::{IndexedRandom, IteratorRandom},
 };

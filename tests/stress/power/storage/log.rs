@@ -7,7 +7,7 @@ use super::{
 use afdg_replication::wal::{Done, RecoveredGroup, Wal, WalOptions};
 use afdg_runtime::World;
 use bytes::Bytes;
-use rand::{Rng, RngCore, rngs::StdRng};
+use rand::{Rng, RngExt, rngs::StdRng};
 use std::{collections::BTreeMap, io, path::Path};
 use tokio::sync::oneshot;
 

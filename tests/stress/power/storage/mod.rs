@@ -25,7 +25,7 @@ use clap::{Args, ValueEnum};
 use history::{History, Value};
 use lab::Lab;
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, IteratorRandom},
 };
@@ -153,8 +153,7 @@ impl Run {
             let recorded = self.lab.read_recording()?;
             let crashes = self.list_crashes(disk.clone(), &recorded)?;
             possible += crashes.len();
-            let mut chosen =
-                crashes.into_iter().choose_multiple(&mut self.random, arguments.images - checked);
+            let mut chosen = crashes.into_iter().sample(&mut self.random, arguments.images - checked);
             chosen.sort_by_key(|(point, _)| *point);
             let mut replayed = 0;
             for (point, loss) in chosen {

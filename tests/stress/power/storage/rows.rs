@@ -9,7 +9,7 @@ use afdg_replication::row_store::{
 };
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 /// The group with most of the rows.
@@ -148,7 +148,7 @@ impl Writer<'_> {
         let count = bytes / (key_bytes + VALUE_BYTES.end / 2 + LARGE_VALUE_BYTES / 200);
         let old_count = count * (100 - new_percent as usize) / 100;
         let mut changes = Vec::new();
-        for key in before.rows.keys().choose_multiple(&mut self.random, old_count) {
+        for key in before.rows.keys().sample(&mut self.random, old_count) {
             changes.push((key.clone(), self.random.random_ratio(4, 5).then(|| self.draw_value())));
         }
         changes.extend((old_count..count).map(|_| (self.draw_key(key_bytes), Some(self.draw_value()))));

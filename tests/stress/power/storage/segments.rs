@@ -18,7 +18,7 @@ use afdg_types::{
 };
 use anyhow::ensure;
 use bytes::{Buf, Bytes};
-use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 const GROUP: u64 = 1;

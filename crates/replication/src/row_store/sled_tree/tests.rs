@@ -6,7 +6,7 @@ use super::{
 };
 use afdg_types::Rows;
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, IteratorRandom},
 };

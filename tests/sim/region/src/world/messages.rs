@@ -6,7 +6,7 @@ use afdg_region_leader::{Arrival, Attach, Caller, Delivery, FailedDelivery, Inpu
 use afdg_region_machine::table::{outbox, replies};
 use afdg_types::{CallError, GridError, Reason, Retry, Sending};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 impl World {
     pub(super) fn send_of_client(&mut self, index: usize) {
