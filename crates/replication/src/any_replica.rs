@@ -463,12 +463,9 @@ impl AnyReplica {
         .boxed()
     }
 
-    /// Sends heartbeats if this replica leads. Otherwise, starts openraft's election timer if the leader has been silent for
-    /// `silent_max`, and stops it when a leader is heard again.
-    pub(crate) fn beat(&self, silent_max: Duration) {
-        let leads = self.lead.borrow().is_mine;
-        self.raft.runtime_config().tick(!leads && !self.followed.was_heard_within(silent_max));
-        if leads {
+    /// Sends heartbeats if this replica leads.
+    pub(crate) fn beat(&self) {
+        if self.lead.borrow().is_mine {
             // Never waits, because other groups would wait too. The queue is full only if the group is very busy, and then
             // its entries replace heartbeats.
             let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();

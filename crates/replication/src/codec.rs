@@ -4,8 +4,8 @@
 //! is one version byte, followed by postcard (<https://postcard.jamesmunns.com/wire-format>).
 
 use crate::raft_types::{
-    AppendRequest, AppendResponse, CommandBytes, Entry, LogId, Membership, SnapshotMeta, StoredMembership,
-    Types, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, CommandBytes, Entry, LogId, Membership, SentVoteRequest, SnapshotMeta,
+    StoredMembership, Types, Vote, VoteResponse,
 };
 use crate::row_store::CopiedRange;
 use afdg_types::encoding::{self, DecodeError};
@@ -301,19 +301,21 @@ struct VoteRequestBytes {
     transfer: bool,
 }
 
-pub fn encode_vote_request(request: &VoteRequest) -> Bytes {
+pub fn encode_vote_request(request: &SentVoteRequest) -> Bytes {
     encode(&VoteRequestBytes {
         vote: (&request.vote).into(),
-        last: request.last_log_id.as_ref().map(LogIdBytes::from),
-        transfer: request.leadership_transfer,
+        last: request.last.as_ref().map(LogIdBytes::from),
+        transfer: request.is_transfer,
     })
 }
 
-pub fn decode_vote_request(bytes: &[u8]) -> Result<VoteRequest, DecodeError> {
+pub fn decode_vote_request(bytes: &[u8]) -> Result<SentVoteRequest, DecodeError> {
     let bytes: VoteRequestBytes = decode("a vote request", bytes)?;
-    let mut request = VoteRequest::new(bytes.vote.into(), bytes.last.map(LogId::from));
-    request.leadership_transfer = bytes.transfer;
-    Ok(request)
+    Ok(SentVoteRequest {
+        vote: bytes.vote.into(),
+        last: bytes.last.map(LogId::from),
+        is_transfer: bytes.transfer,
+    })
 }
 
 #[derive(Serialize, Deserialize)]

@@ -10,10 +10,13 @@
 
 use crate::{
     AnyReplica,
+    raft_types::Membership,
     standing::{BEHIND_ENTRIES_MAX, RECENT},
 };
 use futures::{FutureExt, future::BoxFuture};
-use openraft::{ChangeMembers, async_runtime::WatchReceiver, impls::EmptyNode};
+use openraft::{
+    ChangeMembers, EntryPayload, async_runtime::WatchReceiver, impls::EmptyNode, raft::Precondition,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
@@ -125,7 +128,7 @@ impl AnyReplica {
         let membership = stored.membership();
         Members {
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             joint: <&[_; 2]>::try_from(membership.get_joint_config().as_slice()).ok().cloned(),
             is_committed: stored.log_id().as_ref() <= metrics.last_applied.as_ref(),
         }
@@ -179,11 +182,31 @@ impl AnyReplica {
                 Step::RemoveLearners(servers) => {
                     self.raft().change_membership(ChangeMembers::RemoveNodes(servers), false).await
                 }
-                Step::ChangeVoters(servers) => self.raft().change_membership(servers, false).await,
+                Step::ChangeVoters(servers) => return self.change_voters(servers).await.map_err(unchanged),
             };
             changed.map(|_| ()).map_err(|error| unchanged(error.to_string()))
         }
         .boxed()
+    }
+
+    /// Changes the voters, always with joint consensus.
+    ///
+    /// openraft would add a single voter in one entry. If a new leader overwrote that entry, the learner would regard
+    /// itself as a voter, and never accept its [removal](crate::leave).
+    async fn change_voters(&self, voters: BTreeSet<u64>) -> Result<(), String> {
+        let stored = self.metrics().borrow_watched().membership_config.clone();
+        let follows = |last_membership_log_id| [Precondition::LastMembershipLogId { last_membership_log_id }];
+        let mut last = *stored.log_id();
+        if let [old] = stored.membership().get_joint_config().as_slice() {
+            let nodes: BTreeMap<_, _> =
+                stored.membership().nodes().map(|(id, _)| (*id, EmptyNode {})).collect();
+            let joint = Membership::new(vec![old.clone(), voters.clone()], nodes)
+                .map_err(|error| error.to_string())?;
+            let appended = self.raft().append_membership(joint, EntryPayload::Blank, follows(last)).await;
+            last = Some(appended.map_err(|error| error.to_string())?.log_id);
+        }
+        let changed = self.raft().change_membership_if(voters, false, follows(last)).await;
+        changed.map(drop).map_err(|error| error.to_string())
     }
 
     /// Writes an empty entry, and returns the next step as soon as the logs of enough `up_to_date` members have grown. Any

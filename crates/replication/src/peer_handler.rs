@@ -8,7 +8,7 @@ use crate::{
     install::{Copying, Install},
     log_store::{LogEnd, LogStore},
     peers::GroupHandler,
-    raft_types::{AppendResponse, VoteResponse},
+    raft_types::{AppendResponse, VoteResponse, last_of},
     row_store::RowStore,
     standing::Followed,
 };
@@ -85,9 +85,10 @@ impl GroupHandler for Handler {
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().voter_ids().eq([metrics.id])
         };
+        let own_vote = self.log.vote();
         let log_end = (kind == PeerKind::LogEnd).then(|| {
             let last_log_id = self.log.last_id();
-            VoteResponse { vote: self.log.vote(), vote_granted: false, last_log_id }
+            VoteResponse { vote: own_vote, vote_granted: false, last_log_id }
         });
         let disk_level = self.host.disk_space().level();
         async move {
@@ -110,7 +111,9 @@ impl GroupHandler for Handler {
                         return Err(DISK_EXHAUSTED.to_owned());
                     }
                     let committed = request.leader_commit.map_or(0, |id| id.index());
-                    let response = raft.append_entries(request).await.map_err(|error| text(&error))?;
+                    let last = last_of(&request);
+                    let result = raft.append_entries(request).await.map_err(|error| text(&error))?;
+                    let response = AppendResponse::new(result, last);
                     if matches!(response, AppendResponse::Success | AppendResponse::PartialSuccess(_)) {
                         followed.note(committed);
                     }
@@ -118,7 +121,8 @@ impl GroupHandler for Handler {
                 }
                 PeerKind::Vote => {
                     let request = codec::decode_vote_request(&body).map_err(|error| text(&error))?;
-                    let response = raft.vote(request).await.map_err(|error| text(&error))?;
+                    let response =
+                        raft.vote(request.received_by(own_vote)).await.map_err(|error| text(&error))?;
                     Ok(codec::encode_vote_response(&response))
                 }
                 PeerKind::ReadIndex => {
@@ -131,7 +135,8 @@ impl GroupHandler for Handler {
                 PeerKind::LogEnd => Ok(log_end.as_ref().map(codec::encode_vote_response).unwrap_or_default()),
                 PeerKind::PreVote => {
                     let request = codec::decode_vote_request(&body).map_err(|error| text(&error))?;
-                    let response = raft.pre_vote(request).await.map_err(|error| text(&error))?;
+                    let response =
+                        raft.pre_vote(request.received_by(own_vote)).await.map_err(|error| text(&error))?;
                     Ok(codec::encode_vote_response(&response))
                 }
                 PeerKind::TransferLeader => {

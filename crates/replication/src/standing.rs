@@ -43,11 +43,6 @@ impl Followed {
     pub(crate) fn note(&self, committed: u64) {
         *self.0.lock() = Some((Instant::now(), committed));
     }
-
-    /// Returns `true` if a leader was heard within the last `time`.
-    pub(crate) fn was_heard_within(&self, time: Duration) -> bool {
-        self.0.lock().is_some_and(|(at, _)| at.elapsed() < time)
-    }
 }
 
 impl AnyReplica {

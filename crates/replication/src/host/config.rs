@@ -92,6 +92,8 @@ pub(super) fn raft_config(timing: Timing) -> Result<Config, String> {
         // `CheckpointScheduler` schedules checkpoints and purges the log.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
+        // `HeartbeatTimer` sends the heartbeats.
+        enable_tick: false,
         enable_pre_vote: Some(true),
         // Enabled some time after the start: see `vote_pause`.
         enable_elect: false,
@@ -102,7 +104,7 @@ pub(super) fn raft_config(timing: Timing) -> Result<Config, String> {
         allow_log_reversion: Some(true),
         // Otherwise, a leader that has lost the majority could keep the remaining servers from electing another one.
         quorum_loss_probe_interval: Some(2 * timing.election_max_ms),
-        backoff: "20ms 40ms 80ms ...200ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ...200ms".to_owned()),
         ..Config::default()
     };
     config.validate().map_err(|error| error.to_string())

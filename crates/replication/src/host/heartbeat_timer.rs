@@ -1,4 +1,4 @@
-//! Drives the heartbeats and election timers of all groups with one timer.
+//! Drives the heartbeats of all groups with one timer.
 //!
 //! openraft has a timer per group. With many groups, these timers alone would keep an idle server busy.
 
@@ -6,10 +6,6 @@ use crate::AnyReplica;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{MissedTickBehavior, interval};
-
-/// Number of heartbeat intervals after which a leader counts as silent. A follower stands for election only later, after the
-/// leader's lease and the election timeout.
-const SILENT_BEATS: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct HeartbeatTimer {
@@ -31,7 +27,7 @@ impl HeartbeatTimer {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             beat.tick().await;
-            self.replicas.lock().values().for_each(|replica| replica.beat(SILENT_BEATS * every));
+            self.replicas.lock().values().for_each(AnyReplica::beat);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     codec,
     log_store::LogStore,
     problems::{PeerProblems, Problems},
-    raft_types::{AppendRequest, AppendResponse, LogId, Types, Vote, VoteRequest, VoteResponse},
+    raft_types::{AppendRequest, AppendResponse, LogId, Types, Vote, VoteRequest, VoteResponse, last_of},
     state_machine::SnapshotRows,
 };
 use afdg_proto::pb::internal::{InstallSnapshotRequest, PeerKind};
@@ -21,7 +21,7 @@ use openraft::{
     error::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     impls::EmptyNode,
     network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
-    raft::{SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse},
+    raft::{AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse},
 };
 use parking_lot::Mutex;
 use std::{
@@ -127,7 +127,12 @@ impl RaftNetworkFactory<Types> for PeerNetworks {
             log: self.log.clone(),
             problems,
             acknowledged: self.acknowledged.clone(),
+            is_for_heartbeats: false,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &EmptyNode) -> PeerNetwork {
+        PeerNetwork { is_for_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -140,6 +145,7 @@ pub struct PeerNetwork {
     log: LogStore,
     problems: Arc<PeerProblems>,
     acknowledged: Acknowledged,
+    is_for_heartbeats: bool,
 }
 
 fn unreachable(error: &impl std::error::Error) -> RPCError<Types> {
@@ -182,26 +188,27 @@ impl PeerNetwork {
         self.links.send(self.target, self.group, PeerKind::Append, body, acknowledged).await
     }
 
-    fn before(&self, request: &AppendRequest) -> Sent {
-        self.acknowledged.before(self.target, request.vote.leader_id.term, request.prev_log_id)
-    }
-
-    /// Waits for the response to an append that ends at entry `last`, and records what the peer has acknowledged.
-    async fn wait_append(
-        &self,
-        answer: Result<Answer, RequestError>,
-        sent: Sent,
-        last: Option<LogId>,
-    ) -> Result<AppendResponse, RPCError<Types>> {
-        let response = wait_append(answer).await?;
-        let note = |taken| self.acknowledged.note(self.target, sent, taken).map_err(RPCError::Unreachable);
-        match &response {
-            AppendResponse::Success => note(last)?,
-            AppendResponse::PartialSuccess(up_to) => note(*up_to)?,
-            AppendResponse::Conflict => self.acknowledged.note_conflict(self.target, sent),
-            AppendResponse::HigherVote(_) => {}
-        }
-        Ok(response)
+    /// Passes an append to the link. Its answer records what the peer has acknowledged.
+    async fn into_append(self, request: AppendRequest) -> Append {
+        let (prev, last) = (request.prev_log_id, last_of(&request));
+        let sent = self.acknowledged.before(self.target, request.vote.leader_id.term, prev);
+        let answer = self.send_append(&request).await;
+        let is_given_up = matches!(answer, Err(RequestError::TooSlow { .. }));
+        let answer = async move {
+            let result = wait_append(answer).await.and_then(|response| {
+                // A peer's response must not be able to panic this server.
+                let unfit = || Unreachable::from_string("its response does not fit the request");
+                let result = response.into_result(prev, last).ok_or_else(unfit)?;
+                match &result {
+                    Ok(up_to) => self.acknowledged.note(self.target, sent, *up_to)?,
+                    Err(AppendError::Conflict { .. }) => self.acknowledged.note_conflict(self.target, sent),
+                    Err(AppendError::HigherVote(_)) => {}
+                }
+                Ok(result)
+            });
+            Self::note(&self.problems, prev == last, result)
+        };
+        Append { last, is_given_up, answer: answer.boxed() }
     }
 }
 
@@ -214,166 +221,79 @@ async fn wait_append(answer: Result<Answer, RequestError>) -> Result<AppendRespo
     codec::decode_append_response(&body).map_err(|error| unreachable(&error))
 }
 
-/// Returns the last entry that the receiver has after it has accepted the append.
-fn last_of(request: &AppendRequest) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
 /// An append in flight.
 struct Append {
     /// The last entry that the peer has after it has accepted the append.
     last: Option<LogId>,
     /// The append was not sent, because its receiver is too slow.
     is_given_up: bool,
-    answer: futures::future::BoxFuture<'static, Result<Appended, RPCError<Types>>>,
+    answer: futures::future::BoxFuture<'static, Appended>,
 }
 
-/// The last entry of the append that waits for room in the link's queue, if there is one.
-type Waiting = Arc<Mutex<Option<Option<LogId>>>>;
+type Appended = Result<AppendResult<Types>, RPCError<Types>>;
 
-/// A peer's response, the entry before the append's entries, and the append's last entry.
-type Appended = (AppendResponse, Option<LogId>, Option<LogId>);
-
-/// Returns the responses in the order of their appends. Later appends are sent while earlier ones are in
-/// flight.
+/// Returns the results in the order of their appends. Later appends are sent while earlier ones are in flight.
 ///
-/// openraft matches a response to appends by the response's last entry: it acknowledges all appends in flight
-/// that end at or before this entry. The leader's lease then starts at the time when the last of these
-/// appends was sent.
-///
-/// An append without entries ends at the same entry as the append before it. While both are in flight, the
-/// response to the earlier one would also acknowledge the later one, and the lease would start too late. A
-/// leader that was paused between the two appends would hold its lease for too long. So the response to the
-/// earlier append is dropped, and the response to the later one stands for both.
-///
-/// openraft regards an append as sent while it still waits for room in the link's queue. `waiting` is this append.
-fn pipeline(
-    appends: BoxStream<'static, Append>,
-    waiting: Waiting,
-) -> impl Stream<Item = Result<Appended, RPCError<Types>>> + Send {
+/// Ends after an error, a refusal, or an append that was accepted only in part.
+fn pipeline(appends: BoxStream<'static, Append>) -> impl Stream<Item = Appended> + Send {
     let mut appends = appends.fuse();
     let mut under_way: VecDeque<Append> = VecDeque::new();
+    let mut is_broken = false;
     futures::stream::poll_fn(move |context| {
-        loop {
-            while under_way.len() < APPENDS_IN_FLIGHT_MAX {
-                match appends.poll_next_unpin(context) {
-                    Poll::Ready(Some(append)) => {
-                        if append.is_given_up {
-                            // Earlier responses may take long, and don't matter any more.
-                            under_way.clear();
-                        }
-                        under_way.push_back(append);
-                    }
-                    Poll::Ready(None) | Poll::Pending => break,
-                }
-            }
-            let Some(first) = under_way.front_mut() else {
-                return if appends.is_done() { Poll::Ready(None) } else { Poll::Pending };
-            };
-            let answer = ready!(first.answer.poll_unpin(context));
-            let last = first.last;
-            under_way.pop_front();
-            let is_taken = match &answer {
-                Ok((AppendResponse::Success, _, _)) => true,
-                Ok((AppendResponse::PartialSuccess(up_to), _, _)) => *up_to == last,
-                _ => false,
-            };
-            let next = under_way.front().map(|next| next.last).or_else(|| *waiting.lock());
-            if !(is_taken && next == Some(last)) {
-                return Poll::Ready(Some(answer));
-            }
+        if is_broken {
+            return Poll::Ready(None);
         }
-    })
-}
-
-/// Returns the results up to and including the first one that ends the pipeline: an error, a conflict, or an
-/// append that was accepted only in part.
-fn until_broken<S>(
-    results: S,
-) -> impl Stream<Item = Result<StreamAppendResult<Types>, RPCError<Types>>> + Send
-where
-    S: Stream<Item = Result<(AppendResponse, Option<LogId>, Option<LogId>), RPCError<Types>>> + Send + Unpin,
-{
-    futures::stream::unfold(Some(results), |results| async move {
-        let mut results = results?;
-        let result = results.next().await?;
-        Some(match result {
-            Err(error) => (Err(error), None),
-            Ok((response, prev, last)) => {
-                let partial = matches!(&response, AppendResponse::PartialSuccess(up_to) if *up_to != last);
-                let result = match response {
-                    // `into_stream_result` panics if a conflict has no previous entry. A peer's response must
-                    // not be able to panic this server.
-                    AppendResponse::Conflict if prev.is_none() => {
-                        let why = "a peer reports a conflict before the first entry";
-                        return Some((Err(RPCError::Unreachable(Unreachable::from_string(why))), None));
-                    }
-                    response => response.into_stream_result(prev, last),
-                };
-                let goes_on = result.is_ok() && !partial;
-                (Ok(result), goes_on.then_some(results))
+        while under_way.len() < APPENDS_IN_FLIGHT_MAX
+            && let Poll::Ready(Some(append)) = appends.poll_next_unpin(context)
+        {
+            if append.is_given_up {
+                // Earlier responses may take long, and don't matter any more.
+                under_way.clear();
             }
-        })
+            under_way.push_back(append);
+        }
+        let Some(first) = under_way.front_mut() else {
+            return if appends.is_done() { Poll::Ready(None) } else { Poll::Pending };
+        };
+        let answer = ready!(first.answer.poll_unpin(context));
+        is_broken = !matches!(answer, Ok(Ok(up_to)) if up_to == first.last);
+        under_way.pop_front();
+        Poll::Ready(Some(answer))
     })
 }
 
 impl RaftNetworkV2<Types> for PeerNetwork {
     type SnapshotData = SnapshotRows;
 
-    async fn append_entries(
-        &mut self,
-        rpc: AppendRequest,
-        _option: RPCOption,
-    ) -> Result<AppendResponse, RPCError<Types>> {
-        let (sent, last) = (self.before(&rpc), last_of(&rpc));
-        let taken = self.wait_append(self.send_append(&rpc).await, sent, last).await;
-        Self::note(&self.problems, rpc.entries.is_empty(), taken)
+    async fn append_entries(&mut self, rpc: AppendRequest, _option: RPCOption) -> Appended {
+        self.clone().into_append(rpc).await.answer.await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<RaftStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    >
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<RaftStream<'s, Appended>, RPCError<Types>>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         let network = self.clone();
-        Box::pin(async move {
-            // Requests are passed to the link one after the other. Their responses are awaited in order,
-            // while later requests are already in flight.
-            let waiting = Waiting::default();
-            let sending = Arc::clone(&waiting);
+        let results: RaftStream<'s, Appended> = if self.is_for_heartbeats {
+            // openraft sends no further heartbeat until this stream ends. A follower whose disk delays its response would
+            // then stand for election.
+            let appends = input.then(move |request| network.clone().into_append(request));
+            Box::pin(pipeline(appends.boxed()).take_until(tokio::time::sleep(option.hard_ttl())))
+        } else {
             let (log, role) = (network.log.clone(), network.links.role());
-            let sent = DelayedCommits::new(input, role, move || log.last_index()).then(move |request| {
-                let (network, sending) = (network.clone(), Arc::clone(&sending));
-                async move {
-                    let (prev, last, before) =
-                        (request.prev_log_id, last_of(&request), network.before(&request));
-                    *sending.lock() = Some(last);
-                    let answer = network.send_append(&request).await;
-                    *sending.lock() = None;
-                    (network, answer, before, prev, last)
-                }
-            });
-            let sent = sent.map(|(network, answer, before, prev, last)| {
-                let is_given_up = matches!(answer, Err(RequestError::TooSlow { .. }));
-                let answer = async move {
-                    let taken = network.wait_append(answer, before, last).await;
-                    Ok((Self::note(&network.problems, prev == last, taken)?, prev, last))
-                };
-                Append { last, is_given_up, answer: answer.boxed() }
-            });
-            let results: RaftStream<'s, _> = Box::pin(until_broken(pipeline(sent.boxed(), waiting).boxed()));
-            Ok(results)
-        })
+            let requests = DelayedCommits::new(input, role, move || log.last_index());
+            Box::pin(pipeline(requests.then(move |request| network.clone().into_append(request)).boxed()))
+        };
+        Box::pin(std::future::ready(Ok(results)))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<Types>> {
-        let body = self.request(PeerKind::Vote, codec::encode_vote_request(&rpc), option.hard_ttl()).await?;
+        let body =
+            self.request(PeerKind::Vote, codec::encode_vote_request(&rpc.into()), option.hard_ttl()).await?;
         codec::decode_vote_response(&body).map_err(|error| unreachable(&error))
     }
 
@@ -382,8 +302,9 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         rpc: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError<Types>> {
-        let body =
-            self.request(PeerKind::PreVote, codec::encode_vote_request(&rpc), option.hard_ttl()).await?;
+        let body = self
+            .request(PeerKind::PreVote, codec::encode_vote_request(&rpc.into()), option.hard_ttl())
+            .await?;
         codec::decode_vote_response(&body).map_err(|error| unreachable(&error))
     }
 
@@ -469,7 +390,11 @@ mod tests {
             let (answer, waiting) = oneshot::channel();
             let answer_of = async move {
                 let gone = |_| RPCError::Unreachable(Unreachable::from_string("the peer is gone"));
-                Ok((waiting.await.map_err(gone)?, prev, last))
+                Ok(waiting
+                    .await
+                    .map(|response: AppendResponse| response.into_result(prev, last))
+                    .map_err(gone)?
+                    .unwrap())
             };
             let append = Append { last, is_given_up: false, answer: answer_of.boxed() };
             self.appends.unbounded_send(append).unwrap();
@@ -478,41 +403,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_not_taken_for_that_of_a_later_append_without_entries() {
+    async fn results_keep_the_order_of_their_appends() {
         let (appends, sent) = mpsc::unbounded();
         let peer = Peer { appends };
-        let mut answers = pipeline(sent.boxed(), Waiting::default()).boxed();
+        let mut answers = pipeline(sent.boxed()).boxed();
         let first = peer.append(entry(1), entry(2));
-        let empty = peer.append(entry(2), entry(2));
-        let third = peer.append(entry(2), entry(3));
+        peer.append(entry(2), entry(3)).send(AppendResponse::Success).unwrap();
+        assert!(poll!(answers.next()).is_pending());
         first.send(AppendResponse::Success).unwrap();
-        assert!(poll!(answers.next()).is_pending(), "nothing shows that the second was answered");
-        empty.send(AppendResponse::Success).unwrap();
-        let Some(Ok((_, prev, last))) = answers.next().await else { panic!("no answer") };
-        assert_eq!((prev, last), (entry(2), entry(2)));
-        third.send(AppendResponse::Success).unwrap();
-        assert_eq!(answers.next().await.unwrap().unwrap().2, entry(3));
-
-        // Without a later append in flight, the response is returned immediately.
-        peer.append(entry(3), entry(3)).send(AppendResponse::Success).unwrap();
-        assert_eq!(answers.next().await.unwrap().unwrap().2, entry(3));
+        assert_eq!(answers.next().await.unwrap().unwrap(), Ok(entry(2)));
+        assert_eq!(answers.next().await.unwrap().unwrap(), Ok(entry(3)));
         drop(peer);
         assert!(answers.next().await.is_none());
     }
 
-    #[tokio::test]
-    async fn an_answer_is_not_taken_for_that_of_an_append_that_waits_for_room() {
-        let (appends, sent) = mpsc::unbounded();
-        let (peer, waiting) = (Peer { appends }, Waiting::default());
-        let mut answers = pipeline(sent.boxed(), Arc::clone(&waiting)).boxed();
-        let first = peer.append(entry(1), entry(2));
-        *waiting.lock() = Some(entry(2));
-        first.send(AppendResponse::Success).unwrap();
-        assert!(poll!(answers.next()).is_pending());
-        let empty = peer.append(entry(2), entry(2));
-        *waiting.lock() = None;
-        empty.send(AppendResponse::Success).unwrap();
-        assert_eq!(answers.next().await.unwrap().unwrap().2, entry(2));
+    #[test]
+    fn a_response_must_fit_its_request() {
+        assert_eq!(AppendResponse::Conflict.into_result(None, entry(2)), None);
+        let partial = |up_to| AppendResponse::PartialSuccess(entry(up_to)).into_result(entry(2), entry(4));
+        assert_eq!([1, 3, 5].map(partial), [None, Some(Ok(entry(3))), None]);
     }
 
     #[test]
@@ -545,15 +454,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_append_is_told_whatever_comes_behind_it() {
-        let (appends, sent) = mpsc::unbounded();
-        let peer = Peer { appends };
-        let mut answers = pipeline(sent.boxed(), Waiting::default()).boxed();
-        let first = peer.append(entry(1), entry(2));
-        let empty = peer.append(entry(2), entry(2));
-        first.send(AppendResponse::Conflict).unwrap();
-        assert!(matches!(answers.next().await, Some(Ok((AppendResponse::Conflict, _, _)))));
-        drop(empty);
-        assert!(matches!(answers.next().await, Some(Err(_))));
+    async fn no_result_follows_that_of_an_append_that_was_not_fully_accepted() {
+        for response in [AppendResponse::Conflict, AppendResponse::PartialSuccess(entry(2))] {
+            let (appends, sent) = mpsc::unbounded();
+            let peer = Peer { appends };
+            peer.append(entry(1), entry(3)).send(response).unwrap();
+            peer.append(entry(3), entry(4)).send(AppendResponse::Success).unwrap();
+            let answers: Vec<_> = pipeline(sent.boxed()).map(Result::ok).collect().await;
+            assert_eq!(answers, [response.into_result(entry(1), entry(3))]);
+        }
     }
 }

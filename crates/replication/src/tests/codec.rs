@@ -46,10 +46,8 @@ fn append_response(random: &mut Random) -> AppendResponse {
     }
 }
 
-fn vote_request(random: &mut Random) -> VoteRequest {
-    let mut request = VoteRequest::new(vote(random), some(random));
-    request.leadership_transfer = random.below(2) == 0;
-    request
+fn vote_request(random: &mut Random) -> SentVoteRequest {
+    SentVoteRequest { vote: vote(random), last: some(random), is_transfer: random.below(2) == 0 }
 }
 
 fn vote_response(random: &mut Random) -> VoteResponse {

@@ -113,8 +113,7 @@ fn requests_between_peers() {
     );
     assert_eq!(back.entries, entries);
 
-    let mut request = VoteRequest::new(vote(), Some(id(2, 299)));
-    request.leadership_transfer = true;
+    let request = SentVoteRequest { vote: vote(), last: Some(id(2, 299)), is_transfer: true };
     let encoded = encode_vote_request(&request);
     is_frozen(request, encoded, decode_vote_request, "01ac0207010102ab0201");
 

@@ -9,6 +9,7 @@ use crate::{
     wal::{Wal, WalOptions},
 };
 use afdg_runtime::{Tasks, World};
+use openraft::{EntryPayload, RaftLogReader};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -165,4 +166,28 @@ async fn a_server_is_removed_once_a_peer_has_applied_the_change() {
         assert_eq!(server.replica.removal(&others).await, None);
     }
     tasks.drain(LIMIT).await;
+}
+
+/// A removed server tells from the joint entry that it has not voted before.
+#[tokio::test(flavor = "multi_thread")]
+async fn even_a_single_voter_is_added_with_a_joint_entry() {
+    let folder = tempfile::tempdir().unwrap();
+    let addresses = [1, 2].map(|id| (id, afdg_test_waiting::reserved_address().unwrap())).into();
+    let first = Server::start(&folder.path().join("1"), 1, &addresses).await.unwrap();
+    let second = Server::start(&folder.path().join("2"), 2, &addresses).await.unwrap();
+    first.replica.initialize([1].into()).await.unwrap();
+    let wanted = [1, 2].into();
+    let is_reached = async || {
+        // Refused while another change is in progress.
+        let _ = first.replica.approach_members(&wanted).await;
+        Ok(first.replica.membership().are(&wanted))
+    };
+    afdg_test_waiting::until("both servers vote", is_reached).await.unwrap();
+    let entries = first.replica.log().clone().try_get_log_entries(..).await.unwrap();
+    let joint = [[1].into(), wanted];
+    assert!(entries.iter().any(|entry| {
+        matches!(&entry.payload, EntryPayload::Membership(members) if *members.get_joint_config() == joint)
+    }));
+    first.stop().await;
+    second.stop().await;
 }

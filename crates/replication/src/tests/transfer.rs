@@ -3,7 +3,7 @@
 use super::group::{Server, config_alone};
 use crate::{
     HostConfig, Timing,
-    raft_types::{AppendRequest, Vote, VoteRequest},
+    raft_types::{AppendRequest, SentVoteRequest, Vote},
 };
 
 /// A transfer by the leader of term 4 asks for term 5. Every later leader has at least this term.
@@ -15,16 +15,16 @@ async fn a_delayed_transfer_does_not_override_the_lease_of_a_later_leader() {
     let raft = server.replica.raft();
     let vote = Vote::new_committed(5, 3);
     let heartbeat = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    assert!(raft.append_entries(heartbeat).await.unwrap().is_success());
-    let is_granted = async |term, candidate, leadership_transfer| {
-        let request =
-            VoteRequest { vote: Vote::new(term, candidate), last_log_id: None, leadership_transfer };
-        raft.vote(request).await.unwrap().vote_granted
+    assert!(raft.append_entries(heartbeat).await.unwrap().is_ok());
+    let is_granted = async |term, candidate, is_transfer| {
+        let request = SentVoteRequest { vote: Vote::new(term, candidate), last: None, is_transfer };
+        raft.vote(request.received_by(server.replica.log().vote())).await.unwrap().vote_granted
     };
     for (term, candidate) in [(4, 4), (5, 2), (5, 4)] {
         assert!(!is_granted(term, candidate, true).await, "server {candidate} in term {term}");
     }
     assert!(!is_granted(6, 4, false).await, "the candidate's next election respects the lease");
+    assert!(!is_granted(7, 4, true).await, "the leader of term 6 can't end the lease of term 5");
     assert!(is_granted(6, 4, true).await, "the present leader may transfer");
     server.stop().await;
 }
