@@ -95,6 +95,9 @@ impl TryFrom<MembershipBytes> for Membership {
         if bytes.configs.is_empty() && nodes.is_empty() {
             return Ok(Membership::default());
         }
+        if bytes.configs.iter().any(BTreeSet::is_empty) {
+            return Err(DecodeError::malformed("a membership", "it has no voters"));
+        }
         Membership::new(bytes.configs, nodes).map_err(|error| DecodeError::malformed("a membership", error))
     }
 }
