@@ -123,7 +123,7 @@ pub(super) fn put_token(token: Option<String>, headers: &mut HeaderMap) -> Resul
 }
 
 fn value_of(name: &str, text: &str) -> Result<HeaderValue, GridError> {
-    HeaderValue::from_str(text)
+    HeaderValue::from_bytes(text.as_bytes())
         .map_err(|_| GridError::malformed(name, format!("{name} has control characters")))
 }
 

@@ -217,7 +217,7 @@ impl Otel<'_, '_> {
         let Some(headers) = self.of_exporter("HEADERS") else { return Vec::new() };
         self.note("headers", "(hidden)", &headers);
         self.pairs(&headers, |name, value| {
-            let mut value: AsciiMetadataValue = decoded(value).parse().ok()?;
+            let mut value = AsciiMetadataValue::try_from(decoded(value).as_bytes()).ok()?;
             value.set_sensitive(true);
             Some((name.parse().ok()?, value))
         })

@@ -79,7 +79,7 @@ fn check(encoded: Bytes) -> Result<(StatusCode, HeaderMap, Bytes), String> {
             .ok()
             .filter(is_allowed)
             .ok_or(format!("may not have the header {name:?}"))?;
-        let value = HeaderValue::try_from(value.trim_matches([' ', '\t']));
+        let value = HeaderValue::from_bytes(value.trim_matches([' ', '\t']).as_bytes());
         let value = value
             .map_err(|_| format!("has a line break or another control character in the header '{name}'"))?;
         headers.append(name, value);
