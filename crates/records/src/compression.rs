@@ -41,13 +41,10 @@ fn decompress_gzip(mut body: &[u8]) -> Result<Bytes, BatchError> {
     body.is_empty().then_some(out).ok_or(DAMAGED)
 }
 
-/// Accepts exactly one complete frame. Unlike consumers, the decoder takes the end of its input for the frame's end mark,
-/// so the input continues with an invalid block.
-fn decompress_lz4(body: &[u8]) -> Result<Bytes, BatchError> {
-    const INVALID_BLOCK: &[u8] = &[0xff; 4];
-    let mut input = Read::chain(body, INVALID_BLOCK);
-    let out = read_all(lz4_flex::frame::FrameDecoder::new(&mut input))?;
-    matches!(input.into_inner(), ([], INVALID_BLOCK)).then_some(out).ok_or(DAMAGED)
+/// Accepts exactly one complete frame.
+fn decompress_lz4(mut body: &[u8]) -> Result<Bytes, BatchError> {
+    let out = read_all(lz4_flex::frame::FrameDecoder::new(&mut body))?;
+    body.is_empty().then_some(out).ok_or(DAMAGED)
 }
 
 fn decompress_snappy(body: &[u8]) -> Result<Bytes, BatchError> {
