@@ -1,5 +1,7 @@
 //! The command `afdg`: grid servers, a development grid, calls, admin, demo and bench.
 
+#![expect(clippy::result_large_err, reason = "a `CallFailure` is small beside the request that has failed")]
+
 mod admin;
 mod app;
 mod arguments;

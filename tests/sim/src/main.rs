@@ -35,6 +35,8 @@ mod travel;
 mod versions;
 mod witness;
 
+#[cfg(test)]
+use afdg_test_features as _;
 use afdg_types::planted;
 use anyhow::{Result, ensure};
 use clap::Parser;
