@@ -34,8 +34,8 @@ def test_streams_miss_nothing_during_faults(afdg: Path) -> None:
         show = Show(grid, key_that_a_split_shifts(grid))
         with open_channel(grid, EXTENSION) as channel:
             resuming = [
-                # Node 20's own `EventSource` gives up after one refused connection.
-                Node(grid, "event-source", "event-source-package", url_of(grid, path_of(show), EXTENSION)),
+                Node(grid, "event-source", "event-source", url_of(grid, path_of(show), EXTENSION)),
+                Node(grid, "package", "event-source-package", url_of(grid, path_of(show), EXTENSION)),
                 Node(grid, "connect", "connect", url_of(grid, "", EXTENSION), show.key),
                 Grpcio(grid, channel, show),
             ]
