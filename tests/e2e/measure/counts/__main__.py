@@ -8,6 +8,7 @@ import json
 import sys
 from pathlib import Path
 
+from measure.counts.callgrind import COUNTS
 from measure.counts.growth import find_growth
 from measure.counts.loads import LOADS
 from measure.counts.lockstep import may_forbid_preemption
@@ -58,6 +59,9 @@ def main() -> None:
     names = [name for name in LOADS if name in (arguments.load or LOADS)]
     results = measure(arguments.afdg, names, arguments.keep)
     print_tables(results)
+    for count in COUNTS:
+        if not any(counts[count] for roles in results.values() for counts in roles.values()):
+            sys.exit(f"error: no {count} were counted: has the compiler renamed their functions?")
     if arguments.record:
         arguments.record.write_text(json.dumps(results, indent=2) + "\n")
     if arguments.baseline:

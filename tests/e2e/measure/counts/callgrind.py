@@ -44,8 +44,8 @@ def read(profile: str) -> dict[str, int]:
         elif key == "ob":
             is_own = not value.endswith("lockstep.so")
         elif key == "cfn":
-            # A function that is called recursively has a depth after its name.
-            callee = re.sub(r"'\d+$", "", value)
+            # Generic arguments, and the depth of a recursive call, follow the name.
+            callee = re.sub(r"(::<.*|'\d+)$", "", value)
         elif key == "calls":
             is_inclusive = True
             if name := _count_of_calls(callee):

@@ -13,7 +13,7 @@ fn=turn
 cfn=__rustc::__rust_alloc
 calls=3 0
 0 60
-cfn=tokio::runtime::task::raw::poll'2
+cfn=tokio::runtime::task::raw::poll::<alloc::boxed::Box<u8>, u8>'2
 calls=2 0
 0 500 9
 0 7
