@@ -239,6 +239,7 @@ fn lz4_frames_that_the_java_consumer_fails_on_are_refused() {
         // The second `abcd` is a match, and only the number of headers follows it.
         let literals = &body[..body.len() - 5];
         let block = [&[(literals.len() as u8) << 4], literals, &[4, 0, 0x10, 0]].concat();
+        // A frame header for independent blocks of 64 KiB, without a content size.
         let header = b"\x04\x22\x4d\x18\x60\x40\x82";
         [header, &with_length(&block)[..], &[0; 4]].concat()
     });

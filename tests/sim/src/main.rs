@@ -35,6 +35,7 @@ mod travel;
 mod versions;
 mod witness;
 
+// This dependency only selects features, so cargo would report it as unused.
 #[cfg(test)]
 use afdg_test_features as _;
 use afdg_types::planted;
