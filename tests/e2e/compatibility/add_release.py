@@ -11,7 +11,7 @@ from pathlib import Path
 
 from connect_cases.commands import run
 
-from compatibility import app_data, data_folders, exports, interface
+from compatibility import app_data, data_folders, exports, interface, open_transactions
 from compatibility.programs import Programs, output
 from support.release import CHECKOUT, RELEASES, Release, read_files
 from support.tools import ROOT
@@ -55,6 +55,8 @@ def main() -> None:
         release.data.write(data_folders.record(programs))
         programs.set_clock(minutes=0)
         release.app_data.write(app_data.record(programs))
+        programs.set_clock(minutes=0)
+        release.open_transactions.write(open_transactions.record(programs))
         shutil.copytree(fixtures, target)
     print(f"added {target}")
 

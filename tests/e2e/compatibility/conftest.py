@@ -9,6 +9,8 @@ NAMES = sorted(folder.name for folder in RELEASES.iterdir() if folder.is_dir())
 assert NAMES, f"{RELEASES} has no release"
 WITH_APP = [name for name in NAMES if Release(RELEASES / name).app_data.file.exists()]
 assert WITH_APP, f"{RELEASES} has no release with an app"
+WITH_TRANSACTIONS = [name for name in NAMES if Release(RELEASES / name).open_transactions.file.exists()]
+assert WITH_TRANSACTIONS, f"{RELEASES} has no release with transactions"
 
 
 @pytest.fixture(params=NAMES)
@@ -28,4 +30,9 @@ def release_with_packages(request):
 
 @pytest.fixture(params=WITH_APP)
 def release_with_app(request):
+    return Release(RELEASES / request.param)
+
+
+@pytest.fixture(params=WITH_TRANSACTIONS)
+def release_with_transactions(request):
     return Release(RELEASES / request.param)

@@ -48,6 +48,8 @@ class Release:
         self.exports = folder / "exports.txt"
         # Only releases with apps have this file.
         self.app_data = Archive(folder / "app-data.tar.xz")
+        # Only releases with transactions have this file.
+        self.open_transactions = Archive(folder / "open-transactions.tar.xz")
 
     def project_in(self, language: str) -> Archive:
         return Archive(self.exports.with_name(f"project-{language}.tar.xz"))
