@@ -159,4 +159,12 @@ mod tests {
         let translated = translated(Method::GET, "/a.B/C", "afdg-key=100%25+%C3%BC").unwrap();
         assert_eq!(headers::key(&translated).unwrap().as_deref(), Some("100% ü"));
     }
+
+    #[test]
+    fn only_control_characters_are_refused_in_a_parameter_that_becomes_a_header() {
+        let headers = translated(Method::GET, "/a.B/C", "afdg-cursor=%C3%BC").unwrap();
+        assert_eq!(headers[CURSOR].as_bytes(), "ü".as_bytes());
+        let error = translated(Method::GET, "/a.B/C", "afdg-cursor=a%0Ab").unwrap_err();
+        assert!(error.message.contains("control characters"), "{error}");
+    }
 }

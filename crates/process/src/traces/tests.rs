@@ -114,13 +114,15 @@ fn names_attributes_and_headers_are_decoded() {
             ("OTEL_SERVICE_NAME", "shop\n"),
             ("OTEL_RESOURCE_ATTRIBUTES", "service.name=other, team = a%2Cb%C3%BC,load=50%,"),
             ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", ""),
-            ("OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Basic%20YQ=="),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Basic%20YQ==,team=gr%C3%BCn"),
             ("OTEL_EXPORTER_OTLP_TIMEOUT", "1500"),
         ],
     );
     let resource: Vec<_> = options.resource.iter().map(|(name, value)| format!("{name}={value}")).collect();
     assert_eq!(resource, ["service.name=other", "team=a,bü", "load=50%", "service.name=shop"]);
-    assert_eq!(options.headers, [("authorization".parse().unwrap(), "Basic YQ==".parse().unwrap())]);
+    let headers =
+        Vec::from_iter(options.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
+    assert_eq!(headers, [("authorization", "Basic YQ==".as_bytes()), ("team", "grün".as_bytes())]);
     assert_eq!(options.timeout, Duration::from_millis(1_500));
     assert!(shown.contains(&"otel.service_name|shop|environment OTEL_SERVICE_NAME".to_owned()), "{shown:?}");
 }
