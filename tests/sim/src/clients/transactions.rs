@@ -12,15 +12,15 @@ use afdg_proto::{
 };
 use afdg_tests::{
     lists::{
-        Planner, Request,
-        v1::{Plan, Seen, Values},
+        Planner, Request, TURNS_MAX,
+        v1::{Calls, Plan, Seen, Values},
     },
     serializability::{self, Transaction},
 };
 use afdg_types::{CallError, Feature, Reason, Retry, sometimes};
 use anyhow::Result;
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use prost::Message;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -32,6 +32,9 @@ const IMPATIENT_PERCENT: u64 = 10;
 const PATIENCE_MS_MAX: u64 = 60;
 const GIVE_UP_PERCENT: u64 = 20;
 const SEND_PERCENT: u64 = 10;
+/// The longest time for which a recorded turn occupies a list. A transaction waits 100 ms for it, and then begins again.
+const OCCUPIED_MS_MAX: u64 = 300;
+const BETWEEN_OCCUPATIONS_MS_MAX: u64 = 2_000;
 
 /// The end of one attempt of a client.
 enum Attempt {
@@ -53,8 +56,8 @@ impl Client {
             sleep(Duration::from_millis(100)).await;
         }
         let lists = Planner::lists(0, self.board.plan.lists);
-        join_all((0..self.board.plan.callers as u32).map(|client| self.keep_transacting(client, &lists)))
-            .await;
+        let clients = (0..self.board.plan.callers as u32).map(|client| self.keep_transacting(client, &lists));
+        join(join_all(clients), self.keep_occupying(&lists)).await;
         self.board.finish(Stage::Settle).await;
         self.audit_lists().await;
         self.board.finish(Stage::Audit).await;
@@ -63,14 +66,32 @@ impl Client {
     async fn keep_transacting(&self, client: u32, lists: &[String]) {
         let mut planner = Planner::new(client, self.random(u64::MAX));
         while self.board.stage() == Stage::Load {
-            let plan = planner.draw(lists.to_vec());
-            match self.transact(&plan).await {
-                Ok(transaction) => self.board.lock().transactions.push(transaction),
-                Err(error) => self.board.events.violation("transactions", format_args!("{error:#}")),
-            }
+            self.add_to_history(&planner.draw(lists.to_vec())).await;
             if !planner.looks_back() {
                 sleep(Duration::from_micros(self.random(self.board.plan.pause_ms * 1_000 / PACE))).await;
             }
+        }
+    }
+
+    /// Appends to the lists with slow recorded turns. Their call reads a list that never changes, so they need no isolation.
+    async fn keep_occupying(&self, lists: &[String]) {
+        // Below the numbers of all planners.
+        let mut number = 0;
+        while self.board.stage() == Stage::Load {
+            number += TURNS_MAX;
+            let list = &lists[self.random(lists.len() as u64) as usize];
+            let calls = vec![Calls { plans: vec![Plan { number: number + 1, ..Plan::of("empty", "Look") }] }];
+            let takes_ms = self.random(OCCUPIED_MS_MAX);
+            self.add_to_history(&Plan { number, appends: true, calls, takes_ms, ..Plan::of(list, "Run") })
+                .await;
+            sleep(Duration::from_millis(self.random(BETWEEN_OCCUPATIONS_MS_MAX))).await;
+        }
+    }
+
+    async fn add_to_history(&self, plan: &Plan) {
+        match self.transact(plan).await {
+            Ok(transaction) => self.board.lock().transactions.push(transaction),
+            Err(error) => self.board.events.violation("transactions", format_args!("{error:#}")),
         }
     }
 
