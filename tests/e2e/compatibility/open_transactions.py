@@ -10,6 +10,7 @@ from support.grid import NODES, Grid
 from support.ports import LOOPBACK
 
 ACCOUNT = "bank.v1.Account"
+# These keys are in different regions.
 PAYER, PAYEE = "ann", "cy"
 FIRST_CENTS, PAID_CENTS = 1_000, 100
 TRANSFER = [

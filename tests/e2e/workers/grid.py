@@ -108,6 +108,11 @@ def metric(grid: Grid, node: str, name: str) -> float:
     return sum(values)
 
 
+def count_held_agents(grid: Grid) -> float:
+    pages = [grid.metrics(node).items() for node in grid.nodes]
+    return sum(value for page in pages for series, value in page if "held_agents" in series)
+
+
 def ask_console(grid: Grid, method: str, **fields: Any) -> Any:
     """Calls a method of the administration API as the console's page does."""
     connection = http.client.HTTPConnection(grid.console["extension"], timeout=SECONDS_MAX)

@@ -10,7 +10,7 @@ import pytest
 
 from workers.apps import App, create_grid
 from workers.client import CallError, Client, Load
-from workers.grid import check_nothing_is_left
+from workers.grid import check_nothing_is_left, count_held_agents
 from workers.project import Project
 from workers.public import PublicGrid, reason_of
 
@@ -35,10 +35,6 @@ class Tills:
     def cents(self, *tills):
         return [self.call(till, "Get").value for till in tills]
 
-    def held(self):
-        pages = [self.grid.metrics(node).items() for node in self.grid.nodes]
-        return sum(value for page in pages for series, value in page if "held_agents" in series)
-
 
 @pytest.fixture
 def tills(afdg, scratch):
@@ -49,7 +45,7 @@ def tills(afdg, scratch):
         tills = Tills(app)
         yield tills
         check_nothing_is_left(grid)
-        grid.wait("no agent is held", lambda: tills.held() == 0)
+        grid.wait("no agent is held", lambda: count_held_agents(grid) == 0)
 
 
 def test_crowds_schedules_and_deployments(tills, full):
@@ -129,7 +125,7 @@ def check_lost_majority(tills):
     other = grid.running[min(set(grid.nodes) - {leader})]
     load = Load(1, lambda *_: tills.call(payer, "Pay", payees=payees, cents=1, busy_ms=100), pause_seconds=0)
     with load.running():
-        grid.wait("agents are held", lambda: tills.held() > 2)
+        grid.wait("agents are held", lambda: count_held_agents(grid) > 2)
         grid.kill(leader)
         other.send_signal(signal.SIGSTOP)
         try:
@@ -175,7 +171,7 @@ def test_agents_stay_held_while_the_region_of_their_root_is_down(afdg, scratch):
         grid.start(node)
         grid.wait("the payment is complete", lambda: tills.cents(payer) == [FIRST_CENTS - len(payees)])
         assert tills.cents(*payees) == len(payees) * [FIRST_CENTS + 1]
-        grid.wait("no agent is held", lambda: tills.held() == 0)
+        grid.wait("no agent is held", lambda: count_held_agents(grid) == 0)
 
 
 def test_only_the_root_needs_a_rule_and_participants_see_the_client(afdg, scratch, as_administrator):

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from workers.apps import App, create_grid
-from workers.grid import check_nothing_is_left, metric
+from workers.grid import check_nothing_is_left, count_held_agents
 
 SHELF, COOLER, STOCKER = (f"store.v1.{name}" for name in ["Shelf", "Cooler", "Stocker"])
 # Above the expiry of coolers and its delay, and below the time limit of an attempt.
@@ -27,9 +27,6 @@ class Store:
         agents = self.grid.lines("agent", "list", "--type", kind, "--where", condition)
         return sorted(one["agent"].partition("/")[2] for one in agents)
 
-    def held(self):
-        return sum(metric(self.grid, node, "afdg_region_held_agents") for node in self.grid.nodes)
-
 
 @pytest.fixture
 def store(afdg, scratch):
@@ -38,18 +35,17 @@ def store(afdg, scratch):
     with grid:
         app.deploy()
         grid.lines("index", "list", until=lambda all_: [one["state"] for one in all_] == 2 * ["ready"])
-        store = Store(app)
-        yield store
+        yield Store(app)
         check_nothing_is_left(grid)
-        grid.wait("no agent is held", lambda: store.held() == 0)
+        grid.wait("no agent is held", lambda: count_held_agents(grid) == 0)
 
 
 def keys_of(name, count=10):
-    """Ten agents are practically never in one region."""
+    """So many agents are practically never all in one region."""
     return sorted(f"{name}-{number}" for number in range(count))
 
 
-def test_held_agents_expire_only_if_their_transactions_fail(store):
+def test_an_expiry_that_is_due_while_its_agent_is_held_spares_committed_changes(store):
     def cool(keys, **fields):
         return list(store.client.call(f"{STOCKER}/ann", "Cool", coolers=keys, **fields).value)
 
@@ -71,7 +67,7 @@ def test_deletions_of_held_agents_follow_their_transactions(store):
     store.client.call(f"{STOCKER}/ann", "Fill", shelves=shelves)
     request = json.dumps({"shelves": shelves, "busy_ms": BUSY_MS})
     message = grid.json("send", f"{STOCKER}/ann", "Fill", request)["message_id"]
-    grid.wait("the shelves are held", lambda: store.held() == len(shelves))
+    grid.wait("the shelves are held", lambda: count_held_agents(grid) == len(shelves))
     for shelf in shelves[:5]:
         grid.spawn(shelf, grid.command("agent", "delete", f"{SHELF}/{shelf}", "--reason=test"))
     for shelf in shelves[:5]:
