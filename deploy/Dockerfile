@@ -1,10 +1,10 @@
 # The image for all servers. It contains one binary, started as `afdg server catalog|region-node|extension`.
 #
-#   docker build --file deploy/Dockerfile --tag afdg:0.1.3 .
+#   docker build --file deploy/Dockerfile --tag afdg:0.2.0 .
 #
 # The target `apps` is the image for region nodes that run the code of `afdg deploy`. It adds Python, Node and both SDKs:
 #
-#   docker build --file deploy/Dockerfile --target apps --tag afdg-apps:0.1.3 .
+#   docker build --file deploy/Dockerfile --target apps --tag afdg-apps:0.2.0 .
 #
 # All base images are build arguments, so that you can use your own copies, pinned by digest:
 #   --build-arg BUILD_IMAGE=rust@sha256:... --build-arg RUNTIME_IMAGE=debian@sha256:...

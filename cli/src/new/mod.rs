@@ -31,7 +31,7 @@ language.
 Examples:
   afdg new shop
   afdg new . --name shop                # in the current folder
-  afdg new shop --git URL --rev v0.1.3  # builds on other machines too
+  afdg new shop --git URL --rev v0.2.0  # builds on other machines too
   afdg new --python shop
   afdg new --typescript shop --packages ~/Downloads")]
 pub struct NewArgs {

@@ -71,6 +71,16 @@ pub enum Feature {
     Apps,
     /// Transactions across agents.
     Transactions,
+    /// A grid without access rules is closed.
+    ClosedByDefault,
+    /// The audit log keeps its records by age.
+    AuditByAge,
+    /// Each identity has its own idempotency keys.
+    KeysPerCaller,
+    /// Turns have seeds that can't be guessed.
+    SecretSeeds,
+    /// The deletion of an agent erases its messages and replies.
+    Erasure,
 }
 
 impl Feature {
@@ -100,6 +110,11 @@ impl Feature {
             Self::PassedDeadlines | Self::UsesOfKeys => 18,
             Self::Apps => 19,
             Self::Transactions => 20,
+            Self::ClosedByDefault
+            | Self::AuditByAge
+            | Self::KeysPerCaller
+            | Self::SecretSeeds
+            | Self::Erasure => 21,
         }
     }
 

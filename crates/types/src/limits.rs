@@ -199,7 +199,7 @@ pub const SERIES_INTERVALS: usize = 90;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 20;
+pub const FORMAT_VERSION: u32 = 21;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.

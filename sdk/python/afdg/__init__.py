@@ -15,7 +15,7 @@ from ._promises import NamedPromise, OpenPromise, Promise, Signal
 from ._records import Header, Record, RecordInfo
 from ._updates import Updates
 
-__version__ = "0.1.3"
+__version__ = "0.2.0"
 
 __all__ = [
     "Agent",

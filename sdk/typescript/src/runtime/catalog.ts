@@ -21,7 +21,7 @@ import { storedShapes } from "./stored.js";
 const PROTOCOL = 1;
 /** Older nodes refuse this version, and would ignore the option. */
 const PROTOCOL_WITH_TRANSACTIONS = 2;
-export const SDK = "typescript 0.1.3";
+export const SDK = "typescript 0.2.0";
 
 /** One version of a type that this worker runs. */
 export interface Hosted extends Implemented {
