@@ -32,6 +32,7 @@ use crate::{
     host::{Turn, TurnFailure, TurnOutput, TurnRecord, TurnSchedule, TurnSend, TurnView},
     labels::Labels,
     list,
+    random::Random,
     schedule::{Schedule, ScheduleError, check_name},
     store::Store,
 };
@@ -76,9 +77,7 @@ pub struct Context {
     /// See [`Context::is_personal`].
     is_personal: AtomicBool,
     now_ms: u64,
-    /// The first state of `random` in this turn.
-    seed: u64,
-    random: u64,
+    random: Random,
     read_only: bool,
     /// Number of calls and sends so far.
     messages: u32,
@@ -110,8 +109,7 @@ impl Context {
             origin: turn.origin.clone(),
             is_personal: AtomicBool::new(false),
             now_ms: turn.now_ms,
-            seed: turn.seed,
-            random: turn.seed,
+            random: Random::new(turn.seed),
             read_only: turn.read_only,
             messages: 0,
             sends: Vec::new(),
@@ -194,13 +192,9 @@ impl Context {
 
     /// Returns the turn's next random number. A turn that runs again gets the same numbers.
     ///
-    /// The generator is SplitMix64 (Steele, Lea and Flood, 2014). Do not use it for secrets.
+    /// The generator is cryptographic, so the numbers can serve for secret links and codes.
     pub fn random_u64(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.next_u64()
     }
 
     /// Returns the agent's entity with this key, which must have 1 to 255 bytes. An entity exists
@@ -419,7 +413,8 @@ impl Context {
         Ok(self.change_schedules(TurnSchedule::Cancel { name })?)
     }
 
-    /// Deletes all entities and schedules of this agent when the turn is committed.
+    /// Deletes all entities and schedules of this agent when the turn is committed, and erases its earlier messages, replies,
+    /// histories and log lines.
     ///
     /// An agent is never gone for good: the next message finds it without data. What the handler writes after this
     /// call is kept. Messages that the agent has sent are still delivered.

@@ -9,6 +9,9 @@ mod promise_names;
 mod steps;
 mod workflow_view;
 
+pub use crate::random::Random;
+pub use afdg_types::Seed;
+
 use crate::{context::Context, output::AgentOutputs, row::Row};
 pub use crate::{import::import_agent, journal::original_request, keyed_record::KeyedRecord};
 #[doc(hidden)] // For region nodes.
@@ -201,7 +204,7 @@ pub struct Turn {
     /// Time of the turn, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Seed of the turn's random numbers.
-    pub seed: u64,
+    pub seed: Seed,
     /// The method is declared read-only, so the turn must not write.
     pub read_only: bool,
     /// The limits of the agent type.

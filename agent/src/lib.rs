@@ -76,6 +76,7 @@ pub mod native;
 pub mod output;
 mod overlap;
 mod promise;
+mod random;
 #[doc(hidden)] // For region nodes.
 pub mod read_set;
 mod releasing;

@@ -30,7 +30,7 @@ pub async fn replay(host: &dyn AgentHost, saved: SavedWorkflow, version: Option<
         parent: message_id,
         request: journal,
         now_ms: 0,
-        seed: 0,
+        seed: 0.into(),
         read_only: false,
         bounds: TurnBounds { memory_bytes_max: usize::MAX, ..TurnBounds::default() },
         origin,

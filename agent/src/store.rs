@@ -9,6 +9,7 @@ use crate::{
     host::{RowWrite, TurnBounds, TurnFailure, TurnView},
     row::{EntityKey, Head, Row, RowKey, head_key, head_of_pages, page_key},
 };
+use afdg_types::Seed;
 use afdg_types::TypeLimit;
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc};
@@ -25,7 +26,7 @@ pub(crate) struct Store {
     /// the handler drops them.
     given_bytes: usize,
     bounds: TurnBounds,
-    /// The seed and the time of the turn.
+    /// The seed's number and the time of the turn.
     turn: [u64; 2],
 }
 
@@ -36,8 +37,8 @@ impl Store {
     }
 
     /// Returns the store for a turn that may write.
-    pub(crate) fn for_turn(self, seed: u64, now_ms: u64) -> Self {
-        Self { turn: [seed, now_ms], ..self }
+    pub(crate) fn for_turn(self, seed: Seed, now_ms: u64) -> Self {
+        Self { turn: [seed.number(), now_ms], ..self }
     }
 
     /// Returns numbers that differ between turns, and are the same if a turn runs again.

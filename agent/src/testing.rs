@@ -424,7 +424,7 @@ impl TestGrid {
             parent: message_id,
             request,
             now_ms,
-            seed,
+            seed: seed.into(),
             read_only,
             bounds: TurnBounds::default(),
             version: None,

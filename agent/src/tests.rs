@@ -71,7 +71,7 @@ fn turn(method: &str, read_only: bool) -> Turn {
         parent: MessageId::from_router(1, 1),
         request: Bytes::new(),
         now_ms: 1_700_000_000_123,
-        seed: 42,
+        seed: 42.into(),
         read_only,
         bounds: TurnBounds::default(),
         origin: Origin::EMPTY,

@@ -71,6 +71,7 @@ fn is_about_request(reason: Reason) -> bool {
             | MessageTooLarge
             | IdReused
             | IdExpired
+            | ReplyErased
     );
     let is_of_topic = matches!(
         reason,

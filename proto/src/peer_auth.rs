@@ -131,9 +131,10 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
             Role::Extension => &[],
         },
         ("afdg.internal.v1.RegionNode", "TransferLeader") => &[Role::Catalog, Role::Extension],
-        ("afdg.internal.v1.RegionNode", "ChangeSnapshot" | "ReadSnapshot" | "RestoreRegion") => {
-            &[Role::Extension]
-        }
+        (
+            "afdg.internal.v1.RegionNode",
+            "ChangeSnapshot" | "ReadSnapshot" | "RestoreRegion" | "PurgeRows" | "PurgeFiles",
+        ) => &[Role::Extension],
         (
             "afdg.internal.v1.RegionNode",
             "ListMessages" | "DescribeMessage" | "RetryMessage" | "ListLogLines" | "GetSeries",

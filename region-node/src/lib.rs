@@ -12,6 +12,7 @@ pub mod fail_points;
 mod hops;
 mod named_limits;
 pub mod process;
+mod purge;
 mod queries;
 mod region;
 mod scatter;

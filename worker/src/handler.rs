@@ -256,10 +256,7 @@ async fn write_start(
 ) -> Result<Writer, TurnFailure> {
     let mut out = Writer(Vec::with_capacity(256 + request.len()));
     out.text(context.key()).text(&context.message_id().to_string());
-    out.unsigned(context.now_ms())
-        .bytes(&context.random_state().to_be_bytes())
-        .bytes(request)
-        .list(values.len());
+    out.unsigned(context.now_ms()).bytes(&context.seed().to_bytes()).bytes(request).list(values.len());
     let mut room = VALUES_BYTES_MAX;
     for key in values {
         match context.prefetch(key).await? {

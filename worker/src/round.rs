@@ -88,17 +88,15 @@ impl<'a> Rounds<'a> {
                 results.push(Ok(Writer::default()));
             }
         }
-        let (clock, mut ended) = ((context.now_ms(), context.random_state()), Vec::new());
+        let (clock, mut ended) = ((context.now_ms(), context.seed()), Vec::new());
         match self.overlap {
             Some(_) => ended = self.overlap(context, runs, deferred, results.is_empty()).await?,
             None => self.finish_all(context, runs, deferred, &mut results).await?,
         }
         let mut out = Writer::default();
         results.iter().fold(out.list(results.len()), write_result);
-        let new_clock = Some((context.now_ms(), context.random_state())).filter(|new| *new != clock);
-        out.optional(new_clock, |out, (now_ms, seed)| {
-            out.list(2).unsigned(now_ms).bytes(&seed.to_be_bytes())
-        });
+        let new_clock = Some((context.now_ms(), context.seed())).filter(|new| *new != clock);
+        out.optional(new_clock, |out, (now_ms, seed)| out.list(2).unsigned(now_ms).bytes(&seed.to_bytes()));
         out.list(ended.len());
         for (number, result) in &ended {
             write_result(out.list(2).unsigned(*number), result);

@@ -12,15 +12,15 @@ use crate::{
     list,
     row::EntityKey,
 };
-use afdg_types::{AgentError, Origin, limits::TURN_CALLS_PARALLEL_MAX, steps::StepResult};
+use afdg_types::{AgentError, Origin, Seed, limits::TURN_CALLS_PARALLEL_MAX, steps::StepResult};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 #[doc(hidden)] // For workers.
 impl Context {
-    /// Returns the state of the generator of [`Context::random_u64`].
-    pub fn random_state(&self) -> u64 {
-        self.random
+    /// Returns the seed of [`Context::random_u64`] in this turn.
+    pub fn seed(&self) -> Seed {
+        self.random.seed()
     }
 
     /// Returns the client's identity and metadata. Unlike [`Context::caller`], this does not count as reading them.

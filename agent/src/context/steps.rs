@@ -5,6 +5,7 @@ use crate::{
     host::{PromiseWait, Turn, TurnFailure, TurnOutput, TurnView},
     journal::{Journal, Start, Unstored},
     overlap::Overlap,
+    random::Random,
     store::Store,
 };
 use afdg_types::{
@@ -165,7 +166,7 @@ impl Context {
     /// Identifies the runs of a turn that have to take the same course. A refusal changes the parent, and a suspension
     /// changes the seed.
     pub(super) fn course(&self) -> u64 {
-        RequestDigest::of(self.parent.as_bytes()).0 ^ self.seed
+        RequestDigest::of(self.parent.as_bytes()).0 ^ self.random.seed().number()
     }
 
     /// Ends a turn at the releasing wait for `promise`. Returns `true` if the message was suspended there before, so that
@@ -230,7 +231,7 @@ impl Context {
     /// Begins one of the handler's turns, without any effects.
     fn begin(&mut self, Start { parent, now_ms, seed, messages }: Start) {
         (self.parent, self.now_ms, self.messages) = (parent, now_ms, messages);
-        (self.seed, self.random) = (seed, seed);
+        self.random = Random::new(seed);
         (self.sends, self.schedules, self.send_bytes) = (Vec::new(), Vec::new(), 0);
         self.records.clear();
         self.store = Store::new(Arc::clone(self.store.view()), self.store.bounds()).for_turn(seed, now_ms);

@@ -2,7 +2,7 @@
 //! variants.
 
 use crate::overlap::Outcome;
-use afdg_types::{AgentRef, CallError, MessageId, steps::StepResult};
+use afdg_types::{AgentRef, CallError, MessageId, Seed, steps::StepResult};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -40,7 +40,7 @@ pub(crate) struct Batch {
 pub(crate) struct Start {
     pub(crate) parent: MessageId,
     pub(crate) now_ms: u64,
-    pub(crate) seed: u64,
+    pub(crate) seed: Seed,
     /// Number of calls and sends of earlier turns. Ordinals continue from it, so that all ids differ.
     pub(crate) messages: u32,
 }

@@ -104,7 +104,7 @@ impl TestGrid {
             parent: message_id,
             request: Bytes::new(),
             now_ms: state.now_ms,
-            seed: state.seed,
+            seed: state.seed.into(),
             read_only,
             bounds: TurnBounds::default(),
             origin: Origin::EMPTY,

@@ -20,7 +20,7 @@ struct Random(Context);
 impl Random {
     fn new(seed: u64) -> Self {
         let mut turn = turn("Random", false);
-        turn.seed = seed;
+        turn.seed = seed.into();
         Self(Context::new(&turn, Stored::default().view()))
     }
 

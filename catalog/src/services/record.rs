@@ -33,6 +33,7 @@ impl Core {
             Action::RejectPromises => ManyAction::RejectPromises,
             Action::SetLimit => ManyAction::SetLimit,
             Action::DeleteLimit => ManyAction::DeleteLimit,
+            Action::PurgeNodes => ManyAction::PurgeNodes,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

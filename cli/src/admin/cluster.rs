@@ -1,6 +1,7 @@
 //! `afdg cluster`: the servers, cluster settings and the format version.
 
 use super::{
+    purge::{self, PurgeArgs},
     servers,
     settings::{Change, changed, print_settings, sorted_changes},
     shifts, topology,
@@ -44,6 +45,15 @@ enum ClusterCommand {
                             afdg cluster set ids_kept_s=default --reason 'callers retry for one day'"
     )]
     Set(SetArgs),
+    /// Remove the bytes of deleted data from the files of all nodes now
+    #[command(after_help = "Without this command, they leave the files within a week. Each node rewrites
+all its rows while calls continue, and needs free space of about twice their
+size. If the command is interrupted, run it again.
+
+Examples:
+  afdg agent delete shop.v1.Customer/17 --reason 'she has left'
+  afdg cluster purge --reason 'she has asked for it'")]
+    Purge(PurgeArgs),
     /// Turn on the features of a new version of AFDG, once all servers run it
     #[command(after_help = "This raises the cluster's format version. Afterwards, servers can't be rolled
 back to an earlier version of AFDG.
@@ -91,6 +101,7 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
             servers::run(&Client::connect(&endpoint).await?, format.output, output).await?;
             return Ok(process::EXIT_OK);
         }
+        ClusterCommand::Purge(args) => return purge::run(args, output).await,
         ClusterCommand::Upgrade(args) => return upgrade(args, output).await,
         ClusterCommand::Set(args) => {
             let (actor, reason) = args.actor.checked()?;

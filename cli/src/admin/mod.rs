@@ -29,6 +29,7 @@ pub mod message;
 pub mod node;
 pub mod node_names;
 mod pause;
+mod purge;
 mod recover;
 pub mod region;
 mod reshape;

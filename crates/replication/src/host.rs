@@ -9,6 +9,7 @@
 //! | `checkpoint_scheduler` | when each group is checkpointed |
 //! | `compaction_plan`, `compactor` | when and how the checkpoint store gives disk space back |
 //! | `log_cleaner` | when entries that can't be purged leave the log's oldest segment |
+//! | `purge` | how deleted bytes leave the files |
 //! | `heartbeat_timer` | one timer for the heartbeats of all groups |
 
 mod checkpoint_scheduler;
@@ -19,10 +20,12 @@ mod group_logs;
 mod heartbeat_timer;
 mod log_cleaner;
 mod peers;
+mod purge;
 mod row_storage;
 
 pub(crate) use checkpoint_scheduler::Checkpointed;
 pub use config::{CheckpointPolicy, HostConfig, Timing};
+pub use purge::PurgeError;
 
 use crate::{
     AnyReplica,

@@ -56,7 +56,7 @@ pub mod wal;
 pub use addresses::Addresses;
 pub use any_replica::{AnyReplica, Lead, WriteError};
 pub use disk_space::{DiskLevel, DiskSpace};
-pub use host::{CheckpointPolicy, HostConfig, ReplicaHost, StartError, Timing};
+pub use host::{CheckpointPolicy, HostConfig, PurgeError, ReplicaHost, StartError, Timing};
 pub use identity::{Identity, IdentityError};
 pub use leave::Removal;
 pub use log_store::TERMS_SKIPPED;

@@ -1,5 +1,6 @@
 //! Randomness.
 
+use afdg_types::Seed;
 use rand::RngExt;
 
 pub trait Entropy: Send + Sync + 'static {
@@ -7,6 +8,10 @@ pub trait Entropy: Send + Sync + 'static {
 
     fn random_u64(&self) -> u64 {
         self.random_u128() as u64
+    }
+
+    fn random_seed(&self) -> Seed {
+        Seed::with_secret(self.random_u64(), self.random_u128())
     }
 
     /// 32 hexadecimal digits, for names that must be unique.

@@ -311,6 +311,8 @@ reasons! {
     Paused = "PAUSED", Unavailable, Same;
     /// The transaction has not got all of its agents in time, and has changed nothing. The message names the last obstacle.
     TransactionConflict = "TRANSACTION_CONFLICT", Aborted, Never;
+    /// The message has taken effect, and does not run again. Its response was erased when its agent was deleted.
+    ReplyErased = "REPLY_ERASED", FailedPrecondition, Never;
 }
 
 impl fmt::Display for Reason {

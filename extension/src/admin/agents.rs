@@ -21,7 +21,8 @@ use afdg_proto::{
             GetActivityRequest, GetActivityResponse, InspectAgentRequest, InspectAgentResponse,
             InspectTypeRequest, InspectTypeResponse, ListAgentsRequest, ListAgentsResponse,
             ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListHistoryRequest, ListHistoryResponse,
-            NotDeleted, SearchAgentsRequest, SearchAgentsResponse, agents_server::Agents,
+            NotDeleted, PurgeDeletedRequest, PurgeDeletedResponse, SearchAgentsRequest, SearchAgentsResponse,
+            agents_server::Agents,
         },
         internal::{self, RecordActionRequest, record_action_request::Action},
     },
@@ -154,6 +155,16 @@ impl Agents for AgentsAdmin {
         let until = Instant::now() + time_for(request.metadata())?;
         let request = signed(request, |request| &mut request.actor);
         let response = self.delete(request, until).await;
+        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    async fn purge_deleted(
+        &self,
+        request: Request<PurgeDeletedRequest>,
+    ) -> Result<Response<PurgeDeletedResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let request = signed(request, |request| &mut request.actor);
+        let response = super::purge::advance(&self.router, &self.catalog, request, until).await;
         response.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 }

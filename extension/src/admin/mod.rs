@@ -18,6 +18,7 @@ pub(crate) mod messages;
 pub(crate) mod page_tokens;
 pub(crate) mod permissions;
 mod position;
+mod purge;
 mod redact;
 pub(crate) mod region_questions;
 pub(crate) mod schedules;

@@ -52,6 +52,7 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("ListBlockedAgents", Observe),
         ("CancelMessages", Administer),
         ("DeleteAgents", Administer),
+        ("PurgeDeleted", Administer),
     ]),
     ("afdg.admin.v1.Messages", &[
         ("ListMessages", Filtered),

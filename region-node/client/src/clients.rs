@@ -21,13 +21,13 @@ use afdg_proto::{
         ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
         ListDeadLettersResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse,
         ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
-        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, ReadAgentDataRequest,
-        ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
-        ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
-        RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
-        SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterStart, SearchAgentsRequest,
-        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse,
+        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, PurgeFilesRequest,
+        PurgeFilesResponse, PurgeRowsRequest, PurgeRowsResponse, ReadAgentDataRequest, ReadAgentDataResponse,
+        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+        ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
+        RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse,
+        SaveMessagesRequest, SaveMessagesResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
+        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -195,6 +195,10 @@ requests! {
     retry_message(RetryMessageRequest) -> RetryMessageResponse;
     /// Returns the last lines that handlers have logged on the node.
     list_log_lines(ListLogLinesRequest) -> ListLogLinesResponse;
+    /// Removes some of the deleted data from one region's rows. The node must lead the region.
+    purge_rows(PurgeRowsRequest) -> PurgeRowsResponse;
+    /// Has the node rewrite its files, and returns how far that is.
+    purge_files(PurgeFilesRequest) -> PurgeFilesResponse;
     /// Returns one region's turns of the last minutes. The node must lead the region.
     get_series(GetSeriesRequest) -> GetSeriesResponse;
     /// Returns the node's platform, or asks whether it would run a new release.

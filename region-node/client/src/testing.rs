@@ -16,13 +16,14 @@ use afdg_proto::pb::internal::{
     ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
     ListDeadLettersResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest,
     ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse,
-    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, ReadAgentDataRequest,
-    ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
-    ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
-    RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
-    SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterRequest, ScatterResponse,
-    ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
+    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, PurgeFilesRequest,
+    PurgeFilesResponse, PurgeRowsRequest, PurgeRowsResponse, ReadAgentDataRequest, ReadAgentDataResponse,
+    ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+    ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
+    RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest,
+    SaveMessagesResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
+    SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+    TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -386,6 +387,17 @@ impl RegionNode for Service {
         &self,
         _: Request<ListLogLinesRequest>,
     ) -> Result<Response<ListLogLinesResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn purge_rows(&self, _: Request<PurgeRowsRequest>) -> Result<Response<PurgeRowsResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn purge_files(
+        &self,
+        _: Request<PurgeFilesRequest>,
+    ) -> Result<Response<PurgeFilesResponse>, Status> {
         Err(Status::unimplemented("like a node of an older version"))
     }
 

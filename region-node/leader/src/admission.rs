@@ -356,9 +356,14 @@ impl Admission {
 
     /// Returns the time until which an id is kept that is used now, in seconds since the Unix epoch.
     pub fn kept_until_s(&self, now: Now, id: MessageId) -> u64 {
-        let kept_ms = self.cluster.settings.id_kept_ms(id.kind());
+        self.kind_kept_until_s(now, id.kind())
+    }
+
+    /// [`Admission::kept_until_s`] for any id of a kind.
+    pub fn kind_kept_until_s(&self, now: Now, kind: MessageIdKind) -> u64 {
+        let kept_ms = self.cluster.settings.id_kept_ms(kind);
         let until_s = (now.wall_ms() + kept_ms + 2 * limits::CLOCK_SKEW_MS_MAX) / 1_000;
-        match id.kind() {
+        match kind {
             MessageIdKind::Router => until_s,
             MessageIdKind::Keyed | MessageIdKind::Derived => until_s + expiry_step_s(kept_ms),
         }

@@ -145,6 +145,11 @@ pub(crate) enum Then {
     IdsForgotten(ForgetIds),
     GarbageCollected,
     FinishedForgotten(ForgetFinished),
+    AgentErased,
+    /// An operator learns whether nothing more is left to do.
+    Purged {
+        ticket: Ticket,
+    },
     RefusalNoted,
     PartitionTrimmed(TrimPartition),
     Compacted {
@@ -441,6 +446,8 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         }
         Op::FollowDefinitions(op) => 16 * op.subscriptions.len() + 256 * op.indexes.len(),
         Op::MarkIdle(op) => op.agents.iter().map(|agent| OP_BYTES + agent.as_str().len()).sum(),
+        Op::EraseAgent(op) => MessageId::BYTES * op.deletion.suspended.len(),
+        Op::PurgeReplies(op) => OP_BYTES * op.message_ids.len(),
         Op::SavePositions(op) => 48 * op.positions.len(),
         Op::FailAttempt(op) => op.failure.bytes() + op.run.as_ref().map_or(0, |run| run.calls.bytes()),
         Op::SettleSends(op) => {

@@ -353,6 +353,8 @@ pub enum RowsRead {
     Message {
         message_id: MessageId,
         reply: Option<Reply>,
+        /// The reply's agent has been deleted since.
+        is_erased: bool,
         is_previous_known: bool,
     },
     /// Those of the requested sends that are still in the inbox.
@@ -450,6 +452,10 @@ pub enum OperatorCommand {
     SavePositions(SavePositions),
     /// Begins the time after which these agents expire. Refused in an earlier format, and while disks are nearly full.
     MarkIdle(Vec<AgentRef>),
+    /// Removes the content of these replies, if their agents were deleted.
+    PurgeReplies(Vec<MessageId>),
+    /// Deletes some rows that are never read again. Done if none are left.
+    CollectGarbage,
 }
 
 impl OperatorCommand {
@@ -465,7 +471,9 @@ impl OperatorCommand {
             | Self::Compact(_)
             | Self::RemoveTombstones(_)
             | Self::SavePositions(_)
-            | Self::MarkIdle(_) => None,
+            | Self::MarkIdle(_)
+            | Self::PurgeReplies(_)
+            | Self::CollectGarbage => None,
         }
     }
 }

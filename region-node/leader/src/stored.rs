@@ -4,7 +4,7 @@
 
 use crate::{Backlog, ReadRows, RowsRead, StoredPart, UnfinishedSend};
 use afdg_region_machine::table::{
-    dead_letters, decisions, definitions, garbage,
+    dead_letters, decisions, definitions, deletions, garbage,
     inbox::{self, AcceptedSend},
     outbox, ownership, partitions, parts, recorded_turns, replies, schedules, steps,
 };
@@ -35,7 +35,10 @@ impl ReadRows {
             Self::Message { message_id, previous } => {
                 let is_known = |id: MessageId| Ok::<_, RowsError>(replies::get(rows, id)?.is_some());
                 let is_previous_known = previous.map(is_known).transpose()?.unwrap_or(true);
-                RowsRead::Message { message_id, reply: replies::get(rows, message_id)?, is_previous_known }
+                let reply = replies::get(rows, message_id)?;
+                let erasing = reply.as_ref().map(|reply| deletions::erasing(rows, message_id, reply));
+                let is_erased = erasing.transpose()?.flatten().is_some();
+                RowsRead::Message { message_id, reply, is_erased, is_previous_known }
             }
             Self::DueSends(ids) => {
                 let mut sends = Vec::with_capacity(ids.len());

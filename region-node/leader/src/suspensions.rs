@@ -244,11 +244,15 @@ impl Suspensions {
         marked.collect()
     }
 
-    /// Marks the messages of an agent that an operator deletes.
-    pub fn mark_forgotten(&mut self, agent: &AgentRef) {
-        for id in self.by_agent.get(agent).into_iter().flatten() {
-            self.messages.entry(*id).and_modify(|known| known.is_forgotten = true);
-        }
+    /// Marks the messages of a deleted agent, so that they leave no history. Returns them.
+    pub fn mark_forgotten(&mut self, agent: &AgentRef) -> Vec<MessageId> {
+        let ids = Vec::from_iter(self.by_agent.get(agent).into_iter().flatten().copied());
+        ids.iter().for_each(|id| self.set_forgotten(*id));
+        ids
+    }
+
+    pub fn set_forgotten(&mut self, id: MessageId) {
+        self.messages.entry(id).and_modify(|known| known.is_forgotten = true);
     }
 
     pub fn is_forgotten(&self, id: MessageId) -> bool {

@@ -5,14 +5,15 @@ use crate::{
     CallsMade, Command, Op, RegionMachine, Suspended,
     op::{
         AcceptRecords, CollectGarbage, CommitTransaction, CommitTurn, CompactRecords, Content, Counters,
-        Event, FireSchedule, FollowDefinitions, ForgetDecisions, ForgetIds, KeyedEvent, MarkStuck,
-        NewSchedule, PartEffects, PrepareTurn, Publication, RecordStep, RecordTurn, RemoveChosenTombstones,
-        RemoveTombstones, ReplayRecords, ResolveTurns, RowChange, SavePositions, ScheduleChange, ShiftStep,
-        SubscribedRecord, SuspendTurn, TrimPartition, Upkeep, WakeMessages,
+        EraseAgent, Event, FireSchedule, FollowDefinitions, ForgetDecisions, ForgetIds, KeyedEvent,
+        MarkStuck, NewSchedule, PartEffects, PrepareTurn, Publication, PurgeReplies, RecordStep, RecordTurn,
+        RemoveChosenTombstones, RemoveTombstones, ReplayRecords, ResolveTurns, RowChange, SavePositions,
+        ScheduleChange, ShiftStep, SubscribedRecord, SuspendTurn, TrimPartition, Upkeep, WakeMessages,
     },
     table::{
         compacted::CompactedRecord,
         decisions::Decision,
+        deletions::Deletion,
         entities,
         fence::Fence,
         ownership,
@@ -113,7 +114,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         digest: 7,
         chain: vec![turn.agent.clone()],
         now_ms: 6,
-        seed: 8,
+        seed: afdg_types::Seed::with_secret(8, 9),
         reentries: vec![turn.message_id],
         stuck: None,
         origin: Origin::EMPTY,
@@ -237,7 +238,13 @@ fn with_transaction(mut command: Command) -> Command {
     command.ops = vec![
         Op::CommitTransaction(Box::new(CommitTransaction { turn, parts: parts.clone(), decision })),
         Op::ResolveTurns(ResolveTurns { agent: agent.clone(), stored: 1, parts }),
-        Op::ForgetDecisions(ForgetDecisions { attempts: vec![(root, id)] }),
+        Op::ForgetDecisions(ForgetDecisions { attempts: vec![(root.clone(), id)] }),
+        Op::EraseAgent(EraseAgent {
+            agent: root,
+            deletion: Deletion { by: Some(id), suspended: vec![id] },
+            expires_at_s: 9,
+        }),
+        Op::PurgeReplies(PurgeReplies { message_ids: vec![id] }),
         Op::PrepareTurn(PrepareTurn {
             agent,
             number: 0,

@@ -204,6 +204,8 @@ impl RegionMachine {
             Op::KeepResult(op) => op.apply(term, has_refusals, rows)?,
             Op::RecordFinished(op) => op.apply(term, has_refusals, rows)?,
             Op::ForgetFinished(op) => op.apply(self.slots.as_ref(), rows)?,
+            Op::EraseAgent(op) => op.apply(term, has_refusals, numbers, rows)?,
+            Op::PurgeReplies(op) => op.apply(self.slots.as_ref(), rows)?,
             Op::NoteCompletion(op) => op.apply(rows)?,
             Op::MarkIdle(op) => op.apply(self.slots.as_ref(), rows)?,
             Op::RecordTurn(op) => op.apply(term, has_refusals, rows)?,
@@ -248,6 +250,7 @@ impl RegionMachine {
             }
             Op::Shift(op) => {
                 let outcome = op.apply(is_first, numbers, rows)?;
+                self.numbers = Numbers::restore(rows)?;
                 self.restore_ownership(rows)?;
                 self.has_steps |= matches!(op, ShiftStep::Adopt { .. }) && steps::any(rows)?;
                 outcome
@@ -283,6 +286,7 @@ impl RegionMachine {
             | OpOutcome::SentAgain { .. }
             | OpOutcome::LetterIsOver { .. }
             | OpOutcome::Fired { .. }
+            | OpOutcome::Erased { .. }
             | OpOutcome::NotFired
             | OpOutcome::Suspended { .. }
             | OpOutcome::Completed { .. }

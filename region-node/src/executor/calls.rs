@@ -418,7 +418,8 @@ impl Calls {
         if inner.turn.is_some() {
             inner.end_call_event(id, &result, false);
             if let Err(CallError::Grid(error)) = &result
-                && (error.reason == Reason::IdReused || error.retry() != Retry::Never)
+                // A purge has removed the answer that an earlier run has got, and the handler must not take that for a failure.
+                && (matches!(error.reason, Reason::IdReused | Reason::ReplyErased) || error.retry() != Retry::Never)
             {
                 if error.reason == Reason::IdReused {
                     let runs = &mut *inner.runs();

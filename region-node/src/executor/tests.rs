@@ -64,7 +64,7 @@ fn turn(method: impl ToString) -> Turn {
         parent: MessageId::from_router(1, 1),
         request: Bytes::from_static(b"request"),
         now_ms: 1,
-        seed: 1,
+        seed: 1.into(),
         read_only: false,
         bounds: TurnBounds::default(),
         origin: Origin::EMPTY,

@@ -28,7 +28,11 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         Op::WakeMessages(op) => (Step::Complete, &op.agent),
         Op::KeepResult(op) => (Step::Complete, &op.agent),
         // Each shares its entry with an operation that has a step, or changes no message.
-        Op::RecordFinished(_) | Op::ForgetFinished(_) | Op::NoteCompletion(_) => return None,
+        Op::RecordFinished(_)
+        | Op::ForgetFinished(_)
+        | Op::EraseAgent(_)
+        | Op::PurgeReplies(_)
+        | Op::NoteCompletion(_) => return None,
         Op::AcceptSend(op) if op.send.due_ms > op.send.accepted_ms => (Step::AcceptHeld, &op.agent),
         Op::AcceptSend(op) => (Step::Accept, &op.agent),
         Op::FailAttempt(op) => match op.next {
@@ -112,6 +116,7 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::LetterIsOver { .. }
         | OpOutcome::Fired { .. }
         | OpOutcome::Cancelled { .. }
+        | OpOutcome::Erased { .. }
         | OpOutcome::Done { .. } => true,
     }
 }

@@ -69,6 +69,8 @@ struct CheckpointsFile {
     /// Memory for changed rows and log entries. Above it, or above a sixteenth of the disk's size, the largest
     /// regions are checkpointed.
     memory_bytes: Option<u64>,
+    /// Longest time between two purges, which remove deleted data from the files.
+    purge_every_s: Option<u64>,
 }
 
 pub fn resolve(
@@ -214,7 +216,14 @@ fn checkpoints(
         memory("checkpoints.region_dirty_bytes", file.region_dirty_bytes, default.group_dirty_bytes)?;
     let memory_bytes = memory("checkpoints.memory_bytes", file.memory_bytes, default.memory_bytes)?;
     let wal_bytes = settings.value("checkpoints.wal_bytes", file.wal_bytes, None, Some(default.wal_bytes))?;
-    Ok(CheckpointPolicy { group_dirty_bytes, wal_bytes, memory_bytes, ..default })
+    let name = "checkpoints.purge_every_s";
+    let purge_every_s: u64 =
+        settings.value(name, file.purge_every_s, None, Some(default.purge_every_ms / 1_000))?;
+    if purge_every_s == 0 {
+        return settings.invalid(name, "must be at least 1");
+    }
+    let purge_every_ms = purge_every_s.saturating_mul(1_000);
+    Ok(CheckpointPolicy { group_dirty_bytes, wal_bytes, memory_bytes, purge_every_ms, ..default })
 }
 
 /// Reads the fail points from the environment. The settings file can't contain any, so that no node starts

@@ -4,7 +4,7 @@ use crate::{
     executor::{action_services::ActionServices, crashes::Gate, hosted::Hosted},
     fail_points::FailPoints,
     hops::Hops,
-    store::storage::Storage,
+    store::{replica::CachedRegionMachine, storage::Storage, transient::Transient},
 };
 use afdg_catalog_client::Routes;
 use afdg_region_leader::{NodeLoad, Now};
@@ -34,6 +34,12 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
+    /// Returns the state machine for a replica of `region`.
+    pub fn machine(&self, region: RegionId) -> CachedRegionMachine {
+        let (log, outputs) = (self.hosted.handler_log.clone(), Arc::clone(&self.actions.outputs));
+        self.storage.machine(region).with_transient(Transient::new(region, log, outputs))
+    }
+
     /// Returns the programs of a region's replicas.
     pub fn programs(&self, region: RegionId) -> RegionPrograms {
         let routes = self.routes.borrow();

@@ -321,7 +321,7 @@ async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteReg
     afdg_types::sometimes!("replica: continues without the lost ones");
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
-    let machine = node_context.storage.machine(route.id).with_watches(regions.watches());
+    let machine = node_context.machine(route.id).with_watches(regions.watches());
     let published = machine.published();
     match handle.replica.continue_alone(route.term.0, machine, Box::new(NoObserver)).await {
         Ok(replica) => {
@@ -385,7 +385,7 @@ async fn start_replica(
     node_context: &NodeContext,
     region: RegionId,
 ) {
-    let machine = node_context.storage.machine(region).with_watches(regions.watches());
+    let machine = node_context.machine(region).with_watches(regions.watches());
     let published = machine.published();
     match afdg_replication::Replica::start(replica_host, region.0, machine, Box::new(NoObserver)).await {
         Ok(replica) => {

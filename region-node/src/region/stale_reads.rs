@@ -186,7 +186,7 @@ impl StaleReads {
         };
         let start = StartRead {
             number: Default::default(),
-            turn: turn_of_read(&call, &self.program, now, self.here.world.entropy.random_u64(), &limits),
+            turn: turn_of_read(&call, &self.program, now, self.here.world.entropy.random_seed(), &limits),
             message: call,
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers: self.handlers.clone(),

@@ -134,7 +134,7 @@ impl RunningTask {
             agent: agent.clone(),
             message_id: turn.message_id,
             parent: turn.parent,
-            seed: turn.seed,
+            seed: turn.seed.number(),
             digest: start.digest,
             first_ordinal: start.first_ordinal,
             services: Some((Arc::clone(&here.actions), rows.region)),

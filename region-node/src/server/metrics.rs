@@ -7,6 +7,7 @@
 use crate::{
     executor::action_services::ActionServices,
     hops::Hops,
+    purge::Purges,
     region::regions::Regions,
     store::storage::Storage,
     topics::{
@@ -113,6 +114,7 @@ pub struct Measured {
     pub router: Arc<OnceLock<Router>>,
     pub actions: Arc<OnceLock<Arc<ActionServices>>>,
     pub storage: Storage,
+    pub purges: Purges,
     pub hops: Arc<Hops>,
     pub readers: Arc<ActiveReaders>,
     pub world: World,
@@ -121,13 +123,14 @@ pub struct Measured {
 
 impl Measured {
     /// Returns the parts of a node that has no regions yet.
-    pub fn new(world: &World, storage: &Storage, of_host: HostMetrics) -> Self {
+    pub fn new(world: &World, storage: &Storage, purges: Purges, of_host: HostMetrics) -> Self {
         Self {
             regions: Regions::default(),
             replica_host: Arc::default(),
             router: Arc::default(),
             actions: Arc::default(),
             storage: storage.clone(),
+            purges,
             hops: Arc::default(),
             readers: Arc::default(),
             world: world.clone(),
@@ -151,6 +154,8 @@ impl Measured {
         put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.storage.cache.bytes());
         let help = "Agents whose changes this node reports to extensions, for live streams";
         put_gauge(&mut registry, "afdg_watched_agents", help, self.regions.watches().agents() as u64);
+        let help = "Time since deleted data has last left this node's files";
+        put_gauge(&mut registry, "afdg_purge_age_seconds", help, self.purges.age().as_secs());
         if let Some(actions) = self.actions.get() {
             put_actions(&mut registry, actions);
         }

@@ -18,6 +18,7 @@ use crate::{
     config::{AdvertisedError, RegionNodeConfig},
     executor::{action_services::ActionServices, crashes, hosted::Hosted},
     expiry,
+    purge::Purges,
     region::{
         NodeContext, handover,
         regions::{self, CatalogHeard, Regions},
@@ -219,7 +220,8 @@ async fn start(
 
     enrollment.catalog().report_reloads(tasks, Role::RegionNode, &config.name, &world.reloads);
     let storage = Storage::start(&config, &world, tasks);
-    let measured = Measured::new(&world, &storage, host_metrics);
+    let purges = Purges::open(&world, config.folder.clone()).await;
+    let measured = Measured::new(&world, &storage, purges.clone(), host_metrics);
     let Measured { regions, hops, readers, .. } = measured.clone();
     let rollout = Arc::new(Rollout::new(config.revision.clone(), &hosted));
     let health = health::start(&config, tasks, measured, Arc::clone(&rollout)).await?;
@@ -284,8 +286,10 @@ async fn start(
     spawn_duties(&here, &regions, &snapshots, &readers);
     let declaring = declared::declare(here.clone(), regions.clone(), catalog, config.name.clone());
     tasks.spawn("declare", OnEnd::PanicStopsServer, declaring);
+    let purging = purges.clone().run(replica_host.clone(), config.checkpoints.purge_every_ms);
+    tasks.spawn("purge files", OnEnd::StopServer, purging);
 
-    let service = RegionService::new(regions.clone(), here.clone(), snapshots, readers);
+    let service = RegionService::new(regions.clone(), here.clone(), snapshots, readers, purges);
     let services =
         services(&config, &here, service, &replica_host).add_service(health.service).add_service(copies);
     let cut = serve(tasks, "serve", services, listener);

@@ -9,6 +9,7 @@ mod scattering;
 use crate::{
     apps,
     executor::handler_log,
+    purge::{Purges, purge_rows},
     queries::{
         agent_data, dead_letters, history, inspect, messages,
         questions::{self, Paged},
@@ -42,12 +43,13 @@ use afdg_proto::{
         ListDeadLettersResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse,
         ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
         ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame,
-        ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
-        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
-        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
-        SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterRequest,
-        SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
-        TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
+        PurgeFilesRequest, PurgeFilesResponse, PurgeRowsRequest, PurgeRowsResponse, ReadAgentDataRequest,
+        ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
+        ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
+        RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
+        SampleItemsResponse, SaveMessagesRequest, SaveMessagesResponse, ScatterRequest, SearchAgentsRequest,
+        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+        TransferLeaderResponse, region_node_server::RegionNode,
     },
     status::of_grid_error,
 };
@@ -74,6 +76,7 @@ pub struct RegionService {
     message_reads: Arc<Semaphore>,
     snapshots: Snapshots,
     readers: Arc<ActiveReaders>,
+    purges: Purges,
 }
 
 impl RegionService {
@@ -82,6 +85,7 @@ impl RegionService {
         here: NodeContext,
         snapshots: Snapshots,
         readers: Arc<ActiveReaders>,
+        purges: Purges,
     ) -> Self {
         let permits = |count| Arc::new(Semaphore::new(count));
         Self {
@@ -94,6 +98,7 @@ impl RegionService {
             message_reads: permits(unfinished::READS_AT_ONCE),
             snapshots,
             readers,
+            purges,
         }
     }
 
@@ -555,6 +560,23 @@ impl RegionNode for RegionService {
     ) -> Result<Response<ListLogLinesResponse>, Status> {
         let lines = handler_log::lines(&self.here.hosted.handler_log, request.get_ref());
         lines.map(Response::new).map_err(to_status)
+    }
+
+    async fn purge_rows(
+        &self,
+        request: Request<PurgeRowsRequest>,
+    ) -> Result<Response<PurgeRowsResponse>, Status> {
+        respond(request, |request| async move {
+            purge_rows(&self.here, &self.confirmed(request.region).await?, request.from).await
+        })
+        .await
+    }
+
+    async fn purge_files(
+        &self,
+        request: Request<PurgeFilesRequest>,
+    ) -> Result<Response<PurgeFilesResponse>, Status> {
+        Ok(Response::new(self.purges.answer(&self.regions, request.into_inner()).await))
     }
 
     async fn get_series(

@@ -6,6 +6,7 @@ pub mod owned;
 pub mod recovery;
 pub mod replica;
 pub mod storage;
+pub mod transient;
 
 use afdg_types::{GridError, Reason};
 

@@ -1,7 +1,10 @@
 //! The region's state machine as it runs on this node's replicas. Removes changed rows from the node's cache, and
 //! answers the watches of their agents.
 
-use super::cache::{Change, RowCache};
+use super::{
+    cache::{Change, RowCache},
+    transient::Transient,
+};
 use crate::{topics::partitions::Readers, transfer::shift::Changes, watches::Watches};
 use afdg_region_machine::{Outcome, RegionMachine};
 use afdg_replication::{Machine, Observer, Position};
@@ -32,6 +35,7 @@ pub struct CachedRegionMachine {
     watches: Option<Arc<Watches>>,
     /// Keys of the entity rows that the last entry has changed.
     changed: Vec<Bytes>,
+    transient: Option<Transient>,
 }
 
 /// The slots of a replica, shortly after its rows have changed. `None` until the rows list them.
@@ -75,6 +79,7 @@ impl CachedRegionMachine {
             appended: BTreeMap::new(),
             watches: None,
             changed: Vec::new(),
+            transient: None,
         }
     }
 
@@ -88,18 +93,30 @@ impl CachedRegionMachine {
         Self { watches: Some(Arc::clone(watches)), ..self }
     }
 
+    /// Makes the machine remove the log lines and outputs of the agents that it erases.
+    pub fn with_transient(self, transient: Transient) -> Self {
+        Self { transient: Some(transient), ..self }
+    }
+
     pub fn published(&self) -> Published {
         let (is_restoring, changes) = (self.is_restoring.clone(), self.changes.clone());
         Published { is_restoring, ownership: self.ownership.subscribe(), changes }
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
         if self.is_restoring.get() != self.machine.is_restoring() {
             self.is_restoring.0.send_replace(self.machine.is_restoring());
         }
         let now = self.machine.ownership();
         if self.ownership.borrow().as_ref() != now {
             self.ownership.send_replace(now.cloned());
+            self.follow_slots();
+        }
+    }
+
+    fn follow_slots(&mut self) {
+        if let Some(transient) = &mut self.transient {
+            transient.follow(self.machine.ownership().map(|own| own.held_slots()).unwrap_or_default());
         }
     }
 }
@@ -110,7 +127,9 @@ impl Machine for CachedRegionMachine {
     fn restore(&mut self, rows: &dyn Rows) -> Result<(), RowsError> {
         self.cache.forget(self.region);
         self.changes.lose();
+        self.transient.iter_mut().for_each(|transient| transient.follow(SlotSet::default()));
         self.machine.restore(rows)?;
+        self.follow_slots();
         if let Some(watches) = &self.watches {
             watches.notify_all(self.region);
         }
@@ -124,6 +143,7 @@ impl Machine for CachedRegionMachine {
         let outcome = self.machine.apply(at.term, &command, &mut tracked)?;
         self.change = Some(self.cache.change(self.region, &tracked.changed));
         self.changed = tracked.changed;
+        self.transient.iter().for_each(|transient| transient.forget_erased(&outcome));
         Ok(outcome)
     }
 

@@ -17,8 +17,8 @@ use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
         backup_row::{
-            BackupRow, has_parent, has_passed_deadline, is_of_compaction, is_of_expiry_or_limit,
-            is_of_transaction, is_of_workflow, is_overlapping,
+            BackupRow, has_parent, has_passed_deadline, is_of_compaction, is_of_erasure_or_secret,
+            is_of_expiry_or_limit, is_of_transaction, is_of_workflow, is_overlapping,
         },
         ownership,
         restore::{self, Gap},
@@ -156,6 +156,10 @@ fn check_row(
         || !routes.has(Feature::UsesOfKeys) && has_parent(&decoded)
     {
         let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
+        return Err(GridError::new(Reason::NotReady, text));
+    }
+    if !routes.has(Feature::Erasure) && is_of_erasure_or_secret(&decoded) {
+        let text = "the backup needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));
     }
     if !routes.has(Feature::Transactions) && is_of_transaction(&decoded) {

@@ -103,7 +103,7 @@ impl Error {
 
 /// Returns `true` for the final errors that don't prove that a message has changed nothing.
 fn may_follow_an_effect(error: &GridError) -> bool {
-    matches!(error.reason, Reason::IdExpired | Reason::Internal | Reason::TurnAbandoned)
+    matches!(error.reason, Reason::IdExpired | Reason::Internal | Reason::ReplyErased | Reason::TurnAbandoned)
         || error.metadata.contains_key(CHANGED_OTHERS)
 }
 

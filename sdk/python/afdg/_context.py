@@ -1,6 +1,7 @@
 """The interface between a handler and the grid."""
 
 import builtins
+import itertools
 import logging
 import random
 from collections.abc import Awaitable, Callable, Mapping
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_MASK = 2**64 - 1
 _LOGGER = logging.getLogger("afdg.handlers")
 # The node's filter decides what is shown.
 _LOGGER.setLevel(logging.DEBUG)
@@ -125,13 +125,8 @@ class Context:
         return self._run.now_ms
 
     def random_u64(self) -> int:
-        """Returns the turn's next random number, by SplitMix64. Do not use it for secrets."""
-        run = active(self._run)
-        run.draws += 1
-        mixed = (int.from_bytes(run.seed) + run.draws * 0x9E3779B97F4A7C15) & _MASK
-        mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
-        mixed = ((mixed ^ (mixed >> 27)) * 0x94D049BB133111EB) & _MASK
-        return mixed ^ (mixed >> 31)
+        """Returns the turn's next random number. The generator is cryptographic."""
+        return next(active(self._run).random_numbers())
 
     @property
     def random(self) -> random.Random:
@@ -380,10 +375,8 @@ class _Random(random.Random):
         return (self._context.random_u64() >> 11) / 2**53
 
     def getrandbits(self, k: int, /) -> int:
-        bits = 0
-        for _ in range(0, k, 64):
-            bits = bits << 64 | self._context.random_u64()
-        return bits >> (-k % 64)
+        numbers = itertools.islice(active(self._context._run).random_numbers(), -(-k // 64))
+        return int.from_bytes(b"".join(number.to_bytes(8) for number in numbers)) >> (-k % 64)
 
     def seed(self, *args: Any, **options: Any) -> NoReturn:
         raise TypeError("the turn seeds ctx.random; use random.Random(seed) for a generator of your own")

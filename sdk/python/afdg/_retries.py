@@ -12,7 +12,7 @@ from ._http import NotConnected
 
 _UNKNOWN = frozenset(["OUTCOME_UNKNOWN", "DEADLINE_OUTCOME_UNKNOWN", "TURN_STUCK"])
 # Final errors that don't prove that a message has changed nothing.
-_MAY_FOLLOW_AN_EFFECT = frozenset(["ID_EXPIRED", "INTERNAL", "TURN_ABANDONED"])
+_MAY_FOLLOW_AN_EFFECT = frozenset(["ID_EXPIRED", "INTERNAL", "REPLY_ERASED", "TURN_ABANDONED"])
 _WITHOUT_EFFECT = frozenset(
     [
         "CLOCKS_APART",

@@ -4,7 +4,7 @@ import asyncio
 import functools
 import inspect
 from asyncio import _get_running_loop
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from . import _traces
@@ -12,6 +12,7 @@ from ._codec import CODEC_ERRORS
 from ._errors import CallError, ItemUnreadable, ItemUnwritable, encodable, error_from_wire, error_to_wire
 from ._loop import ADVICE, Loop
 from ._overlap import JOBS, WAITS, Operation, Overlap, Question
+from ._random import numbers_of
 
 if TYPE_CHECKING:
     from ._actions import Action
@@ -38,9 +39,8 @@ class Run(Loop):
     is_over = False
     sends = 0
     """The number of sends so far, without named ones."""
-    draws = 0
-    """The number of random numbers since the last seed."""
     events_lock: asyncio.Lock | None = None
+    _numbers: Iterator[int] | None = None
     _is_personal = False
     _has_refusal = False
     _returned: tuple[list[Any], list[asyncio.Task[Any]]] | None = None
@@ -73,9 +73,15 @@ class Run(Loop):
         """Runs the first task, which is the handler."""
         self._advance()
 
+    def random_numbers(self) -> Iterator[int]:
+        """Returns the numbers that the current turn has not drawn yet."""
+        if self._numbers is None:
+            self._numbers = numbers_of(self.seed)
+        return self._numbers
+
     def resume(self, results: list[Any], clock: list[Any] | None, ended: list[Any]) -> None:
         if clock is not None:
-            self.now_ms, self.seed, self.draws = clock[0], clock[1], 0
+            self.now_ms, self.seed, self._numbers = clock[0], clock[1], None
         self._deliver(results)
         if self.overlap:
             self.overlap.receive(ended)

@@ -192,6 +192,25 @@ def test_random_numbers_are_those_of_splitmix64_and_the_time_is_that_of_the_grid
     assert (first[0], first[2].version, first[3]) == (0xE220A8397B1DCDAF, 4, datetime(2024, 1, 1, tzinfo=UTC))
 
 
+def test_a_seed_with_a_secret_has_the_numbers_of_rust(run):
+    async def body(self):
+        self.ctx._run.seed = (7).to_bytes(8) + (1).to_bytes(16)
+        return [self.ctx.random_u64() for _ in range(17)]
+
+    first, *_, last_of_block, next_block = run(body)
+    assert [first, last_of_block, next_block] == [0xCFA45EE51FACEE24, 0x293A2C62586A91F7, 0x0F57F29BE26C1310]
+
+
+def test_random_bytes_take_only_the_numbers_that_they_need(run):
+    async def body(self):
+        self.ctx._run.seed = bytes(8)
+        draw = self.ctx.random
+        return draw.getrandbits(0), draw.randbytes(12), len(draw.randbytes(2_000_000)), self.ctx.random_u64()
+
+    # The last number is number 250,003 of SplitMix64.
+    assert run(body) == (0, bytes.fromhex("6a9e786eafcd1d7b39a820e2"), 2_000_000, 0xECAC262DBBDB73D0)
+
+
 def test_actions_of_all_forms_return_their_types(run):
     async def body(self):
         REQUEST_ID.set("r1")

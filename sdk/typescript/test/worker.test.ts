@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import test from "node:test";
 import { pack, unpack } from "../src/runtime/msgpack.js";
+import { numbersOf } from "../src/runtime/random.js";
 import { project, start, Worker } from "./project.js";
 
 const AGENTS = `
@@ -71,6 +72,15 @@ for (const [system, manifest] of Object.entries({
       assert.match(failed.join("\n"), /has not awaited a promise .* RangeError.*\nat explode/);
       // The first number of SplitMix64 with the seed 0.
       assert.deepEqual(unpack(after[1] as never), new Map([["n", 0xe220a8397b1dcdafn]]));
+    });
+
+    await t.test("draws the numbers of Rust from a seed with a secret", async () => {
+      const seed = Buffer.from(`${"7".padStart(16, "0")}${"1".padStart(32, "0")}`, "hex");
+      worker.send(start(90, RANDOM, EMPTY).with(6, seed) as never);
+      assert.deepEqual(unpack((await outcome())[1] as never), new Map([["n", 0xcfa45ee51facee24n]]));
+      const numbers = numbersOf(seed);
+      const drawn = Array.from({ length: 17 }, () => numbers.next().value);
+      assert.deepEqual(drawn.slice(15), [0x293a2c62586a91f7n, 0x0f57f29be26c1310n]);
     });
 
     await t.test("lets a handler catch a refusal in a later round", async () => {

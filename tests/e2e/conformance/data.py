@@ -118,11 +118,15 @@ def read_only_methods_change_nothing(case):
     assert case.lines("action") == []
 
 
-def random_numbers_are_those_of_splitmix64(case):
-    numbers = [int(number) for number in case.agent().run(*5 * [["random"]])]
+def one_random_number_reveals_no_other(case):
+    """With SplitMix64, the first number of a turn reveals its others, and the seeds of the next turns."""
+    agent = case.agent()
+    numbers, later = ([int(number) for number in agent.run(*40 * [["random"]])] for _ in range(2))
     state = unmix(numbers[0])
-    assert numbers == [mix((state + step * GAMMA) & MASK) for step in range(5)]
-    assert int(case.agent().run(["random"])[0]) not in numbers
+    of_leader = unmix((state - GAMMA) & MASK)
+    guesses = {mix((state + step * GAMMA) & MASK) for step in range(1, 40)}
+    guesses |= {mix((mix((of_leader + turn * GAMMA) & MASK) + GAMMA) & MASK) for turn in range(1, 10_000)}
+    assert len({*numbers, *later}) == 80 and not guesses & {*numbers, *later}
 
 
 def the_context_names_the_message_and_its_origin(case):
@@ -200,7 +204,7 @@ CASES = [
     unreadable_and_unwritable_items_can_be_handled,
     limits_fail_the_turn,
     read_only_methods_change_nothing,
-    random_numbers_are_those_of_splitmix64,
+    one_random_number_reveals_no_other,
     the_context_names_the_message_and_its_origin,
     events_are_stored_folded_and_restarted,
     streams_follow_a_list_until_their_end,

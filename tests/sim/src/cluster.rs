@@ -36,6 +36,8 @@ const PORT: u16 = 7000;
 const LOG_SEGMENTS: u64 = 32;
 /// Short, so that replicas are replaced during a simulation.
 const DEAD_AFTER_MS: u64 = 3_000;
+/// Short, so that every third node purges its files during a simulation.
+const PURGE_EVERY_MS: u64 = 8_000;
 
 /// The port on which a server listens after its next start. Cheap to clone.
 #[derive(Clone, Default)]
@@ -205,6 +207,7 @@ fn region_node(
                 group_dirty_bytes: plan.checkpoint_bytes,
                 wal_bytes: log_bytes(&plan),
                 look_every_ms: 200,
+                purge_every_ms: PURGE_EVERY_MS * if number.is_multiple_of(3) { 1 } else { 1_000 },
                 ..CheckpointPolicy::default()
             },
             substitutes,

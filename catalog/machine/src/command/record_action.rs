@@ -54,6 +54,7 @@ pub enum ManyAction {
     RejectPromises,
     SetLimit,
     DeleteLimit,
+    PurgeNodes,
 }
 
 impl ManyAction {
@@ -79,6 +80,7 @@ impl ManyAction {
             Self::RejectPromises => ["reject", "promise", "promises"],
             Self::SetLimit => ["set", "limit", "limits"],
             Self::DeleteLimit => ["delete", "limit", "limits"],
+            Self::PurgeNodes => ["purge deleted data from", "node", "nodes"],
         }
     }
 }
@@ -122,6 +124,7 @@ impl RecordAction {
             AdminAction::Many { kind: ManyAction::SetLimit | ManyAction::DeleteLimit, .. } => {
                 Feature::NamedLimits.version()
             }
+            AdminAction::Many { kind: ManyAction::PurgeNodes, .. } => Feature::Erasure.version(),
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }
     }

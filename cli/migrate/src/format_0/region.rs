@@ -202,7 +202,7 @@ impl From<RecordedTurn> for recorded_turns::RecordedTurn {
             digest: old.digest,
             chain: old.chain,
             now_ms: old.now_ms,
-            seed: old.seed,
+            seed: old.seed.into(),
             reentries: Vec::new(),
             stuck: None,
             origin: Origin::EMPTY,

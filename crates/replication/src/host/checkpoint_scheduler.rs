@@ -53,11 +53,13 @@ pub(super) struct CheckpointScheduler {
     policy: CheckpointPolicy,
     disk: DiskSpace,
     groups: Mutex<BTreeMap<u64, ScheduledGroup>>,
+    /// The groups that are due in the next round, whatever their size.
+    requested: Mutex<BTreeSet<u64>>,
 }
 
 impl CheckpointScheduler {
     pub fn new(policy: CheckpointPolicy, disk: DiskSpace) -> Self {
-        Self { policy, disk, groups: Mutex::default() }
+        Self { policy, disk, groups: Mutex::default(), requested: Mutex::default() }
     }
 
     pub fn add(&self, group: u64, replica: Arc<dyn Checkpointed>) {
@@ -69,6 +71,11 @@ impl CheckpointScheduler {
 
     pub fn remove(&self, group: u64) {
         self.groups.lock().remove(&group);
+    }
+
+    /// Has these groups checkpointed in the next round.
+    pub fn request(&self, groups: Vec<u64>) {
+        self.requested.lock().extend(groups);
     }
 
     /// Returns the memory used by all groups in bytes: by rows that wait for a checkpoint, and by log entries.
@@ -141,6 +148,7 @@ impl CheckpointScheduler {
             before_round();
             // During a compaction, checkpoints wait if they can. Their deletions could make it fail.
             let mut due = self.due_for_memory(!is_compacting);
+            due.append(&mut self.requested.lock());
             let log_bytes = wal.status().bytes;
             let log_idle_time = log_idle.measure(log_bytes);
             let log_bytes_max = self.disk.at_most_part(self.policy.wal_bytes, LOG_DISK_PART);

@@ -156,7 +156,7 @@ impl CompactionPlan {
     }
 }
 
-fn copy_bytes(usage: StoreUsage) -> u64 {
+pub(super) fn copy_bytes(usage: StoreUsage) -> u64 {
     percent(usage.live_bytes, COPY_PERCENT) + OVERHEAD_BYTES
 }
 

@@ -1,11 +1,12 @@
 //! Runs the compactions of the checkpoint store that the [`CompactionPlan`] asks for, between checkpoints.
 
-use super::compaction_plan::{CompactionPlan, Decision, Room};
+use super::compaction_plan::{CompactionPlan, Decision, Room, copy_bytes};
 use crate::{
     DiskLevel, DiskSpace,
     row_store::{CheckpointStore, Compaction, CompactionMethod, StoreUsage},
 };
 use afdg_runtime::{Blocking, blocking};
+use parking_lot::Mutex;
 use std::{
     sync::{
         Arc,
@@ -13,7 +14,10 @@ use std::{
     },
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::{sync::oneshot, time::Instant};
+
+/// Receives the result of a copy.
+type Answer = oneshot::Sender<Result<(), String>>;
 
 /// The state that the compactor shares with its server.
 #[derive(Default)]
@@ -22,6 +26,16 @@ pub(super) struct CompactionStatus {
     pub may_copy: AtomicBool,
     pub live_bytes: AtomicU64,
     pub file_bytes: AtomicU64,
+    requested: Mutex<Option<Answer>>,
+}
+
+impl CompactionStatus {
+    /// Waits for a compaction by a copy that begins after this call.
+    pub async fn copy(&self) -> Result<(), String> {
+        let (answer, result) = oneshot::channel();
+        *self.requested.lock() = Some(answer);
+        result.await.map_err(|_| "the server stops".to_owned())?
+    }
 }
 
 pub(super) struct Compactor {
@@ -31,6 +45,8 @@ pub(super) struct Compactor {
     status: Arc<CompactionStatus>,
     plan: Option<CompactionPlan>,
     running: Option<Running>,
+    /// Set if the running compaction is a requested copy.
+    answer: Option<Answer>,
     /// The log already says that a copy is needed.
     has_warned: bool,
 }
@@ -48,24 +64,32 @@ impl Compactor {
         disk: DiskSpace,
         status: Arc<CompactionStatus>,
     ) -> Self {
-        Self { store, threads, disk, status, plan: None, running: None, has_warned: false }
+        Self { store, threads, disk, status, plan: None, running: None, answer: None, has_warned: false }
     }
 
     /// Starts or continues a compaction if one is due, for about `time`. Returns `true` if it is not finished.
     ///
     /// A failure is only logged. If the store itself has failed, its next checkpoint stops the server.
     pub async fn work(&mut self, time: Duration) -> bool {
-        if let Err(why) = self.try_work(Instant::now() + time).await {
+        let result = self.try_work(Instant::now() + time).await;
+        if let Err(why) = &result {
             tracing::warn!(why, "the rows were not compacted");
             if let Some(plan) = &mut self.plan {
                 plan.note_failure(Instant::now());
             }
         }
+        if let Some(answer) = self.answer.take_if(|_| self.running.is_none()) {
+            let _ = answer.send(result);
+        }
         self.running.is_some()
     }
 
     async fn try_work(&mut self, until: Instant) -> Result<(), String> {
-        let Some(usage) = self.store.usage() else { return Ok(()) };
+        let Some(usage) = self.store.usage() else {
+            // The store has no files.
+            self.answer = self.status.requested.lock().take();
+            return Ok(());
+        };
         self.status.live_bytes.store(usage.live_bytes, Relaxed);
         self.status.file_bytes.store(usage.file_bytes, Relaxed);
         let room = Room {
@@ -92,7 +116,19 @@ impl Compactor {
     async fn begin(&mut self, usage: StoreUsage, room: Room) -> Result<(), String> {
         let (began, StoreUsage { live_bytes, file_bytes, .. }) = (Instant::now(), usage);
         let plan = self.plan.get_or_insert_with(|| CompactionPlan::new(usage, began));
-        match plan.decide(usage, room, began) {
+        // A copy would include the retired trees.
+        self.answer = self.status.requested.lock().take_if(|_| usage.retired_trees == 0);
+        let decision = match self.answer {
+            None => plan.decide(usage, room, began),
+            Some(_) if !room.may_copy => return Err("that needs format version 8".to_owned()),
+            Some(_) if !room.fits_copy(usage) => {
+                let [needed, spare] =
+                    [copy_bytes(usage), room.spare_bytes].map(|bytes| bytes.div_ceil(1 << 20));
+                return Err(format!("that needs {needed} MiB of free disk space, and {spare} MiB are left"));
+            }
+            Some(_) => Decision::Compact(CompactionMethod::Copy),
+        };
+        match decision {
             Decision::Wait => {}
             Decision::NeedsCopy { .. } if self.has_warned => {}
             Decision::NeedsCopy { bytes: needed_bytes } => {

@@ -58,6 +58,8 @@ pub struct CheckpointPolicy {
     pub look_every_ms: u64,
     /// Time limit of one checkpoint, in milliseconds. After that, the disk counts as failed, and the server stops.
     pub time_max_ms: u64,
+    /// Longest time between two [purges](super::ReplicaHost::purge) of a region node, in milliseconds.
+    pub purge_every_ms: u64,
 }
 
 impl Default for CheckpointPolicy {
@@ -69,6 +71,7 @@ impl Default for CheckpointPolicy {
             idle_ms: 60_000,
             look_every_ms: 500,
             time_max_ms: 10 * 60 * 1_000,
+            purge_every_ms: 5 * 24 * 60 * 60 * 1_000,
         }
     }
 }

@@ -136,8 +136,8 @@ pub(super) fn find(block: Bytes, key: &[u8]) -> Result<Option<Value>, StoreError
 /// Applies `changes` to the block from `bound` to `end` (`None`: no upper bound), and returns the blocks that
 /// replace it.
 ///
-/// `changes` must be in key order, with one change for each key. The first of the new blocks has the same
-/// bound. If no rows are left, there are no new blocks.
+/// `changes` must be in key order, with one change for each key. The bound of a new block is empty or its first key,
+/// so that no deleted key remains in a bound. If no rows are left, there are no new blocks.
 pub(super) fn rewrite<'a>(
     bound: &[u8],
     end: Option<&[u8]>,
@@ -159,7 +159,7 @@ pub(super) fn rewrite<'a>(
         match blocks.last_mut() {
             Some((_, part)) if part.len() + encoded_bytes(&row) <= part_bytes => encode(part, &row),
             last => {
-                let bound = if last.is_none() { bound.to_vec() } else { row.0.to_vec() };
+                let bound = if last.is_none() && bound.is_empty() { Vec::new() } else { row.0.to_vec() };
                 let mut part = Vec::with_capacity(part_bytes);
                 encode(&mut part, &row);
                 blocks.push((bound, part));

@@ -230,6 +230,16 @@ impl Wal {
         Some(self.shared.ledger().groups.get(&group)?.range()?.0)
     }
 
+    /// Returns, for each group, the index of its first entry and the index that its next entry will get.
+    pub fn ranges(&self) -> BTreeMap<u64, (u64, u64)> {
+        self.shared.ledger().groups.iter().filter_map(|(id, group)| Some((*id, group.range()?))).collect()
+    }
+
+    /// Returns the number of records in the segments that have been deleted.
+    pub fn first_record(&self) -> u64 {
+        self.shared.ledger().segments.front().map_or(0, |oldest| oldest.first_sequence)
+    }
+
     /// Waits until the log can't be written anymore, and returns the reason.
     ///
     /// From then on every write fails, and the server must stop. Everything acknowledged before is on disk.

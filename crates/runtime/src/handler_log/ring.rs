@@ -2,7 +2,7 @@
 
 use super::filter::truncated;
 use crate::Clock;
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, Slot, SlotSet};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -91,6 +91,22 @@ impl HandlerLog {
         }
     }
 
+    /// Removes an agent's lines.
+    pub fn forget_agent(&self, agent: &AgentRef) {
+        let lines = &mut *self.0.lines.lock();
+        if let Some(of_type) = lines.by_type.get_mut(agent.agent_type()) {
+            lines.count -= remove_lines(of_type, |other| other == agent);
+        }
+    }
+
+    /// Removes the lines of all agents in these slots.
+    pub fn forget_slots(&self, slots: &SlotSet) {
+        let lines = &mut *self.0.lines.lock();
+        for of_type in lines.by_type.values_mut() {
+            lines.count -= remove_lines(of_type, |agent| slots.contains(Slot::of(agent)));
+        }
+    }
+
     /// Returns the newest `limit` lines that match, oldest first.
     pub fn last(&self, limit: usize, matches: impl Fn(&HandlerLine) -> bool) -> Vec<HandlerLine> {
         self.page(None, limit, matches).0
@@ -118,6 +134,13 @@ impl HandlerLog {
     pub(super) fn now_ms(&self) -> u64 {
         self.0.clock.now_ms()
     }
+}
+
+/// Returns the number of removed lines.
+fn remove_lines(lines: &mut VecDeque<(u64, HandlerLine)>, is_removed: impl Fn(&AgentRef) -> bool) -> usize {
+    let before = lines.len();
+    lines.retain(|(_, line)| !line.handling.as_ref().is_some_and(|handling| is_removed(&handling.agent)));
+    before - lines.len()
 }
 
 impl ReleaseLog {

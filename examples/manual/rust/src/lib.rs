@@ -12,6 +12,7 @@ pub mod likes;
 pub mod loan;
 #[cfg(test)]
 mod loan_tests;
+pub mod member;
 pub mod parcel;
 pub mod poet;
 pub mod poll;

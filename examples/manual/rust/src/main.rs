@@ -17,6 +17,7 @@ const EXAMPLES: &[(&str, Types)] = &[
     ("library", library::types),
     ("likes", likes::types),
     ("loan", loan::types),
+    ("member", member::types),
     ("parcel", parcel::types),
     ("poet", poet::types),
     ("poll", poll::types),

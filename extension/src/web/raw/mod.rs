@@ -74,6 +74,8 @@ pub(super) async fn respond(
             sent => sent.map(|_| false)?,
         };
     match result_of(exchange, agent, id, (arrived + route.wait).max(Instant::now() + route.wait / 10)).await {
+        // After an error, the sender would repeat the request until its id has expired.
+        Some(Err(status)) if reason_of(&status) == Some(Reason::ReplyErased) => Ok(response::accepted(id)),
         Some(result) => response::of_handler(exchange, result?, id),
         None if is_repeat => Err(still_running(id)),
         None => Ok(response::accepted(id)),

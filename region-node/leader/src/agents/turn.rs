@@ -10,7 +10,7 @@ use afdg_region_machine::{
     table::{inbox::PastRun, recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, MessageId,
+    AgentRef, MessageId, Seed,
     timeline::Timeline,
     transactions::{Attempt, ListedPart},
 };
@@ -23,7 +23,7 @@ pub(crate) struct RunningTurn {
     /// The turn's time, milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Seed of the turn's randomness.
-    pub seed: u64,
+    pub seed: Seed,
     /// See [`RecordedTurn::overlaps`].
     pub overlaps: bool,
     /// Monotonic time at which the turn started.

@@ -28,8 +28,6 @@ pub struct Handled {
     pub details: Option<Arc<Details>>,
     /// The reply table got a response that is small enough to be shown.
     pub has_small_response: bool,
-    /// The message is an operator's deletion of its agent.
-    pub(super) is_deletion: bool,
     /// Orders the outcomes of a leadership, also within a millisecond.
     pub(super) number: u64,
 }
@@ -80,7 +78,7 @@ impl Handled {
 
     /// Returns a success without a turn.
     pub fn new(id: MessageId, method: Arc<str>, sender: Option<AgentRef>, is_send: bool) -> Self {
-        let (at_ms, duration_us, failure, has_small_response, is_deletion, number) = Default::default();
+        let (at_ms, duration_us, failure, has_small_response, number) = Default::default();
         Self {
             id,
             method,
@@ -91,7 +89,6 @@ impl Handled {
             failure,
             details: None,
             has_small_response,
-            is_deletion,
             number,
         }
     }

@@ -25,7 +25,7 @@ pub use series::Interval;
 use crate::{input::Arrival, load::NodeLoad, message::Message, now::Now};
 use afdg_region_machine::table::replies::TurnReply;
 use afdg_types::{
-    AgentRef, GridError, MessageId, MessageKind, Reason, Retry, TypeLimit, TypeLimits, limits, steps::Resumed,
+    AgentRef, GridError, MessageId, Reason, Retry, TypeLimit, TypeLimits, limits, steps::Resumed,
 };
 use handled::{agent_bytes, shorten};
 use rates::Counters;
@@ -170,8 +170,7 @@ impl History {
     pub(crate) fn describe(&mut self, message: &Message) -> Handled {
         let sender = message.sender().or(message.chain.last());
         let method = Resumed::original(&message.method);
-        let handled = self.describe_parts(message.id, method, sender, !message.is_call());
-        Handled { is_deletion: message.kind == MessageKind::Delete, ..handled }
+        self.describe_parts(message.id, method, sender, !message.is_call())
     }
 
     pub(crate) fn describe_arrival<R>(&mut self, arrival: &Arrival<R>) -> Handled {
@@ -204,16 +203,18 @@ impl History {
         handled.has_small_response = has_response && reply.bytes() <= RESPONSE_BYTES_MAX;
         let hash = hash_of(agent);
         self.count(hash, agent, &mut handled, now);
-        if handled.is_deletion && handled.failure.is_none() {
-            self.turns.remove(hash);
-            self.retain_others(|other| other != agent);
-            return self.errors.retain(|(other, _)| other != agent);
-        }
         let limit = limit_of(&self.limits, agent);
         if limit > 0 {
             self.turns.add(hash, agent, handled, limit);
             self.evict();
         }
+    }
+
+    /// Removes all messages of a deleted agent.
+    pub(crate) fn forget(&mut self, agent: &AgentRef) {
+        self.turns.remove(hash_of(agent));
+        self.retain_others(|other| other != agent);
+        self.errors.retain(|(other, _)| other != agent);
     }
 
     /// Adds a read, or a message that ends without an entry in the log.

@@ -1,6 +1,6 @@
 use super::*;
 use afdg_types::{
-    AgentError, DELETE_METHOD,
+    AgentError,
     timeline::{Event, EventKind, Timeline},
 };
 use bytes::Bytes;
@@ -114,8 +114,7 @@ fn a_deletion_removes_turns_reads_and_errors_of_its_agent_only() {
         turn(&mut history, key, "Do", &refused("NO", "private"));
         read(&mut history, key, at(0));
     }
-    let deletion = Handled { is_deletion: true, ..message(&mut history, DELETE_METHOD) };
-    history.add_turn(&agent("a"), deletion, &OK, at(0));
+    history.forget(&agent("a"));
     assert_eq!((methods(&history, "a").len(), methods(&history, "b").len()), (0, 2));
     let errors = history.traffic("", 10, at(0)).errors;
     assert_eq!(errors.iter().map(|(agent, _)| agent.key()).collect::<Vec<_>>(), ["b"]);
@@ -175,8 +174,7 @@ fn timelines_count_towards_the_memory_of_the_history() {
 fn no_timeline_outlasts_a_deletion_or_a_history_that_is_off() {
     let mut history = History::new(NodeLoad::default(), at(0));
     detailed(&mut history, "a", 1, false, &refused("NO", ""));
-    let deletion = Handled { is_deletion: true, ..message(&mut history, DELETE_METHOD) };
-    history.add_turn(&agent("a"), deletion, &OK, at(0));
+    history.forget(&agent("a"));
     assert!(history.of_message(None, id(1)).is_none());
 
     history.limits.insert("t.T".to_owned(), 0);

@@ -4,7 +4,10 @@
 //! is room for their turns.
 
 use crate::suspensions::Outline;
-use afdg_region_machine::table::inbox::{self, AcceptedSend};
+use afdg_region_machine::table::{
+    deletions,
+    inbox::{self, AcceptedSend, Place},
+};
 use afdg_types::{AgentRef, Rows, RowsError, limits, planted::simulating};
 use bytes::Bytes;
 
@@ -23,6 +26,33 @@ pub struct UnfinishedSend {
     pub(crate) bytes: usize,
     /// `None` if the message was never suspended.
     pub(crate) suspended: Option<Box<Outline>>,
+    /// Set if the deletion of its receiver concerns the message.
+    pub(crate) deleted: Option<Deleted>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deleted {
+    /// The message has deleted its agent before a wait, and continues.
+    ByItself,
+    /// The deletion ends the message: a suspended one, or the agent's send to itself.
+    Obsolete,
+}
+
+impl Deleted {
+    fn read(
+        rows: &dyn Rows,
+        place: &Place,
+        send: &AcceptedSend,
+        is_suspended: bool,
+    ) -> Result<Option<Self>, RowsError> {
+        let is_own = send.sender.as_ref() == Some(&place.agent);
+        let found = if is_own || is_suspended { deletions::get(rows, &place.agent)? } else { None };
+        let Some((deletion, _)) = found.filter(|(_, number)| place.number < *number) else { return Ok(None) };
+        if deletion.by == Some(send.message_id) {
+            return Ok(Some(Self::ByItself));
+        }
+        Ok((is_own || deletion.suspended.contains(&send.message_id)).then_some(Self::Obsolete))
+    }
 }
 
 impl UnfinishedSend {
@@ -30,14 +60,18 @@ impl UnfinishedSend {
     pub(crate) fn read_all(rows: &dyn Rows) -> Result<Vec<Self>, RowsError> {
         let mut room = if simulating() { SIMULATED_BYTES_MAX } else { KEPT_BYTES_MAX };
         let mut all = Vec::new();
-        inbox::for_each(rows, |receiver, mut send| {
+        inbox::for_each(rows, |place, mut send| {
             let bytes = send.request.len();
             let suspended = Outline::of_stored(&send).map(Box::new);
+            let deleted = Deleted::read(rows, &place, &send, suspended.is_some())?;
             match room.checked_sub(bytes) {
                 Some(rest) => room = rest,
+                // An obsolete message ends at once, so nothing would read its request again.
+                None if deleted == Some(Deleted::Obsolete) => {}
                 None => send.request = Bytes::new(),
             }
-            all.push(Self { receiver, send, bytes, suspended });
+            all.push(Self { receiver: place.agent, send, bytes, suspended, deleted });
+            Ok(())
         })?;
         Ok(all)
     }

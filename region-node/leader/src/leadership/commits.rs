@@ -199,6 +199,10 @@ impl<R> Leadership<R> {
             ) => {
                 self.effects.push(Effect::OperatorDone { ticket, is_done: true });
             }
+            (Then::AgentErased, OpOutcome::Erased { agent }) => self.history.forget(&agent),
+            (Then::Purged { ticket }, OpOutcome::Done { more }) => {
+                self.effects.push(Effect::OperatorDone { ticket, is_done: !more });
+            }
             (Then::PromiseCompleted { promise, bytes }, outcome) => {
                 self.promise_completed(&promise, bytes, &outcome)
             }

@@ -80,17 +80,13 @@ impl<R> Leadership<R> {
         Some(Op::RecordFinished(Box::new(RecordFinished { key, finished })))
     }
 
-    /// Deletes the finished messages of an agent that an operator has deleted. Its suspended ones leave none either.
-    pub(super) fn forget_agent(&mut self, agent: &AgentRef) {
-        if self.admission.has_workflow_history() {
-            self.suspensions.mark_forgotten(agent);
-            let before_ms = self.now.wall_ms() + 1;
-            self.forget(ForgetFinished {
-                scope: Scope::Agent(agent.clone()),
-                before_ms,
-                bytes_max: u64::MAX,
-            });
+    /// Deletes the finished messages and the history of a deleted agent, in a cluster that can't erase it yet.
+    pub(super) fn forget_finished_of(&mut self, agent: &AgentRef) {
+        if !self.admission.has_workflow_history() {
+            return self.history.forget(agent);
         }
+        let before_ms = self.now.wall_ms() + 1;
+        self.forget(ForgetFinished { scope: Scope::Agent(agent.clone()), before_ms, bytes_max: u64::MAX });
     }
 
     /// Checks which types have messages to delete. `now_ms` is the time by which they expire.
@@ -115,7 +111,7 @@ impl<R> Leadership<R> {
         match (has_more, &forget.scope) {
             (true, _) => self.forget(forget),
             (false, Scope::Type(name)) => _ = self.finished.forgetting.remove(name),
-            (false, Scope::Agent(_)) => {}
+            (false, Scope::Agent(agent)) => self.history.forget(agent),
         }
     }
 

@@ -14,13 +14,10 @@ use crate::{
 use afdg_region_machine::{
     Op,
     op::{AcceptSend, KeepId},
-    table::{
-        inbox::AcceptedSend,
-        replies::{Reply, TurnReply},
-    },
+    table::{inbox::AcceptedSend, replies::Reply},
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId, MessageKind,
+    AgentRef, GridError, MessageId, MessageIdKind, MessageKind,
     planted::{Bug, planted},
 };
 
@@ -74,8 +71,18 @@ impl<R> Leadership<R> {
     }
 
     /// The recorded reply to a message is known, if there is one.
-    pub(super) fn message_looked_up(&mut self, id: MessageId, reply: Option<Reply>, is_previous_known: bool) {
+    pub(super) fn message_looked_up(
+        &mut self,
+        id: MessageId,
+        reply: Option<Reply>,
+        is_erased: bool,
+        is_previous_known: bool,
+    ) {
         let Some(Lookup { requests, previous }) = self.lookups.take(id) else { return };
+        let erased = reply.as_ref().filter(|_| is_erased).map(Reply::erased);
+        let visible = erased.as_ref().or(reply.as_ref());
+        // Only the grid repeats the other ids: for a caller that still waits, or for a turn that must take the same course.
+        let repeated = if id.kind() == MessageIdKind::Keyed { visible } else { reply.as_ref() };
         for request in requests {
             match request {
                 Request::Message(arrival, kind) => {
@@ -86,13 +93,13 @@ impl<R> Leadership<R> {
                         self.look_up(arrival, kind);
                         continue;
                     }
-                    self.admit(arrival, kind, reply.as_ref(), is_accepted || is_previous_known);
+                    self.admit(arrival, kind, repeated, is_accepted || is_previous_known);
                 }
                 Request::Attach { attach, is_confirmed } => {
-                    self.attach_looked_up(attach, reply.as_ref(), is_confirmed)
+                    self.attach_looked_up(attach, visible, is_confirmed)
                 }
                 Request::Find { ticket, method, caller } => {
-                    self.find_looked_up(ticket, id, &method, caller, reply.as_ref());
+                    self.find_looked_up(ticket, id, &method, caller, visible);
                 }
             }
         }
@@ -147,9 +154,8 @@ impl<R> Leadership<R> {
             return self.refuse(arrival, error);
         }
         self.extend_expiry(arrival.message_id, reply);
-        let is_response = matches!(reply.reply, TurnReply::Response(_));
         // Clients learn that their send has failed. An agent's outbox only needs to know that it was accepted.
-        let is_accepted = arrival.send.is_some_and(|send| send.sender.is_some() || is_response);
+        let is_accepted = arrival.send.is_some_and(|send| send.sender.is_some() || reply.reply.is_success());
         let to = arrival.caller.reply_to;
         self.effects.push(match is_accepted {
             true => accept(to),

@@ -21,6 +21,7 @@
 //! | `waits` | turns that wait for calls: re-entrant messages, deadlocks, cancelled calls |
 //! | `transactions` | turns whose effects are postponed, and committed together |
 //! | `finished` | the stored timelines of workflows that have ended |
+//! | `deletions` | the messages and replies of deleted agents are erased |
 //! | `expiry` | agents without changes are marked and deleted |
 //! | `requests` | read-only calls, attached callers, housekeeping |
 //! | `output` | the effects of an ended turn, and their conversion to the types of the log |
@@ -31,6 +32,7 @@
 mod commits;
 mod decision;
 mod definitions;
+mod deletions;
 mod due;
 mod expiry;
 mod failed_sends;
@@ -74,7 +76,10 @@ use crate::{
     entries::Entries,
     history::History,
     holdings::Holdings,
-    inbox::{Inbox, unfinished::UnfinishedSend},
+    inbox::{
+        Inbox,
+        unfinished::{Deleted, UnfinishedSend},
+    },
     input::{Arrival, Cluster, Condition, Input, RowsRead},
     lane::LaneKey,
     load::{Load, NodeLoad},
@@ -91,13 +96,14 @@ use crate::{
     suspensions::Suspensions,
     transactions::{StoredPart, Transactions},
 };
+use afdg_agent::host::Random;
 use afdg_region_machine::table::{
     decisions::Decision, outbox::StoredSend, partitions::Head, recorded_turns::RecordedTurn, restore::Gap,
     schedules::Progress,
 };
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, steps::COMPLETE_METHOD,
-    subscriptions::RECORD_METHOD, topics::PartitionId,
+    AgentRef, CallError, Feature, GridError, MessageId, NodeId, Reason, RegionId, Seed,
+    steps::COMPLETE_METHOD, subscriptions::RECORD_METHOD, topics::PartitionId,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -106,8 +112,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 pub struct Leadership<R> {
     now: Now,
     effects: Vec<Effect<R>>,
-    /// Seed of the turns' seeds.
-    seed: u64,
+    /// The source of the turns' seeds, and of ids.
+    random: Random,
     gap: Gap,
     /// An effect has demanded the end of the leadership, and messages may have been dropped without being counted.
     has_failed: bool,
@@ -145,7 +151,7 @@ pub struct Start {
     /// Number of this leadership among those of the term.
     pub leadership: u64,
     /// Random. Determines the seeds of all turns.
-    pub seed: u64,
+    pub seed: Seed,
     pub program: Arc<Program>,
     pub node_load: NodeLoad,
     pub cluster: Cluster,
@@ -184,7 +190,7 @@ impl<R> Leadership<R> {
         let mut this = Self {
             now,
             effects: Vec::new(),
-            seed,
+            random: Random::new(seed),
             gap: backlog.gap,
             has_failed: false,
             admission,
@@ -212,9 +218,7 @@ impl<R> Leadership<R> {
             finished: finished::InFlight::default(),
             copy: definitions::DefinitionsCopy::new(backlog.definitions_revision),
         };
-        // Turn numbers count up from 1, so no turn has the seed of these inverted numbers.
-        let (high, low) = (this.seed_of(!leadership), this.seed_of(!(term << 32 | leadership)));
-        this.offers = Offers::new(u128::from(high) << 64 | u128::from(low));
+        this.offers = Offers::new(this.random.next_u128());
         this.set_cluster(cluster);
         this.admission.set_condition(condition);
         for (agent, name, progress) in backlog.schedules {
@@ -375,8 +379,8 @@ impl<R> Leadership<R> {
 
     fn rows_read(&mut self, rows: RowsRead) {
         match rows {
-            RowsRead::Message { message_id, reply, is_previous_known } => {
-                self.message_looked_up(message_id, reply, is_previous_known);
+            RowsRead::Message { message_id, reply, is_erased, is_previous_known } => {
+                self.message_looked_up(message_id, reply, is_erased, is_previous_known);
             }
             RowsRead::DueSends(sends) => self.due_sends_read(sends),
             RowsRead::ParkedSends(sends) => self.parked_sends_read(sends),
@@ -451,25 +455,28 @@ impl<R> Leadership<R> {
         self.effects.push(Effect::StorageFailed { why });
     }
 
-    /// Returns the seed of a turn.
-    fn seed_of(&self, turn: u64) -> u64 {
-        // SplitMix64 (Steele, Lea, Flood: "Fast Splittable Pseudorandom Number Generators", 2014).
-        let mut seed = self.seed.wrapping_add(turn.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        seed = (seed ^ (seed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        seed ^ (seed >> 31)
+    /// Returns the seed of a new turn. It has no secret while a replica may be unable to read one.
+    fn new_seed(&mut self) -> Seed {
+        let number = self.random.next_u64();
+        match Feature::SecretSeeds.is_in(self.admission.cluster().format_version) {
+            true => Seed::with_secret(number, self.random.next_u128()),
+            false => number.into(),
+        }
     }
 
     /// Takes over the inbox of earlier leaders. Sends whose turn is recorded run again.
     fn take_over_inbox(&mut self, recorded: Vec<(AgentRef, RecordedTurn)>, sends: Vec<UnfinishedSend>) {
         let mut states: BTreeMap<_, _> = recorded.iter().map(|(_, turn)| (turn.message_id, None)).collect();
-        for UnfinishedSend { receiver: agent, send, bytes, suspended } in &sends {
+        for UnfinishedSend { receiver: agent, send, bytes, suspended, deleted } in &sends {
             self.inbox.add(agent.agent_type(), send.sender.as_ref(), *bytes);
             let held = self.holdings.add(&send.origin, *bytes);
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed, held);
             self.callers.set_failures(send.message_id, send.attempts);
             if let Some(outline) = suspended.as_deref() {
                 self.suspensions.insert_committed(agent, send, *bytes, outline.clone());
+            }
+            if deleted.is_some() {
+                self.suspensions.set_forgotten(send.message_id);
             }
             states.entry(send.message_id).and_modify(|state| *state = Some(SendState::new(send)));
             let blocks = send.attempts > 0 && send.method != RECORD_METHOD;
@@ -482,6 +489,10 @@ impl<R> Leadership<R> {
             self.run_again(&agent, turn, send);
         }
         for unfinished in sends.into_iter().filter(|one| !states.contains_key(&one.send.message_id)) {
+            if unfinished.deleted == Some(Deleted::Obsolete) {
+                self.end_obsolete(unfinished);
+                continue;
+            }
             let has_request = unfinished.has_request();
             let UnfinishedSend { receiver: agent, send, bytes, .. } = unfinished;
             if send.sender.as_ref() == Some(&agent) {

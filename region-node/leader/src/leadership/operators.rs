@@ -50,6 +50,8 @@ impl<R> Leadership<R> {
             OperatorCommand::RemoveTombstones(op) => self.remove_tombstones(ticket, op),
             OperatorCommand::SavePositions(op) => self.save_positions(ticket, op),
             OperatorCommand::MarkIdle(agents) => self.mark_idle(ticket, agents),
+            OperatorCommand::PurgeReplies(ids) => self.purge_replies(ticket, ids),
+            OperatorCommand::CollectGarbage => self.collect_garbage(ticket),
             OperatorCommand::CancelSchedule(op) => {
                 let then = Then::ScheduleCancelled { agent: op.agent.clone(), name: op.name.clone(), ticket };
                 self.entries.push(Op::CancelSchedule(op), then);
@@ -68,7 +70,7 @@ impl<R> Leadership<R> {
         let received = letter.as_ref().filter(|letter| is_retry && letter.side == Side::Receiver);
         // If the message was sent again under its id, the letter remains until that has ended.
         let is_in_flight = received.is_some_and(|letter| self.callers.contains(letter.send.message_id));
-        if letter.is_none() || is_in_flight {
+        if letter.is_none() || is_in_flight || received.is_some_and(|letter| letter.is_erased()) {
             self.inbox.stop_settling(&op.agent, op.number);
             return self.effects.push(Effect::OperatorDone { ticket, is_done: false });
         }

@@ -23,7 +23,7 @@ use afdg_region_machine::{
     table::replies::{self, Reply, TurnReply},
 };
 use afdg_types::{
-    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Slot, TypeLimit, TypeLimits,
+    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Seed, Slot, TypeLimit, TypeLimits,
     http::is_route,
     limits,
     planted::{Bug, planted},
@@ -94,7 +94,8 @@ impl<R> Leadership<R> {
         let number = self.agents.next_turn();
         let limits = self.load.limits_of(agent_type);
         let handlers = self.load.take_permit(agent_type);
-        let turn = turn_of_read(&call, self.admission.program(), self.now, self.seed_of(number), &limits);
+        let seed = self.new_seed();
+        let turn = turn_of_read(&call, self.admission.program(), self.now, seed, &limits);
         let overlay =
             if planted(Bug::ReadUncommitted) { self.agents.overlay(&agent) } else { Overlay::default() };
         let turn_ms_max = limits.get(TypeLimit::TurnMs);
@@ -278,7 +279,7 @@ pub fn turn_of_read<R>(
     call: &Arrival<R>,
     program: &Program,
     now: Now,
-    seed: u64,
+    seed: Seed,
     limits: &TypeLimits,
 ) -> Turn {
     Turn {

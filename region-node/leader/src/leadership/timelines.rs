@@ -100,6 +100,9 @@ impl<R> Leadership<R> {
     ) -> Handled {
         let duration = turn.map(|turn| self.now.elapsed().saturating_sub(turn.started));
         let handled = self.history.describe(message).took(duration.unwrap_or_default());
+        if self.suspensions.is_forgotten(message.id) && !is_suspension {
+            return handled;
+        }
         let mut timeline = match turn.and_then(|turn| turn.timeline.as_deref()) {
             Some(timeline) => timeline.clone(),
             None if message.suspended.is_some() => earlier_timeline(message),

@@ -27,9 +27,7 @@ use afdg_region_machine::{
     op::{CommitTurn, KeepResult},
     table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
-use afdg_types::{
-    AgentRef, GridError, MessageId, MessageKind, Origin, Reason, TraceContext, TypeLimit, TypeLimits,
-};
+use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, Seed, TraceContext, TypeLimit, TypeLimits};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Pause before a send is retried that this node's program can't run.
@@ -42,7 +40,7 @@ pub(super) struct Run {
     pub number: TurnNumber,
     /// The turn's time, milliseconds since the Unix epoch.
     pub now_ms: u64,
-    pub seed: u64,
+    pub seed: Seed,
     /// See [`RecordedTurn::overlaps`].
     pub overlaps: bool,
     /// The calls of earlier runs.
@@ -73,6 +71,11 @@ impl Obsolete {
     pub fn after(agent: &AgentRef, by: MessageId, changes: &Changes) -> Self {
         let (schedules, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
         Self { agent: agent.clone(), by: Some(by), schedules, is_deletion }
+    }
+
+    /// Returns `true` if further operations have to be in the turn's entry.
+    pub fn needs_group(&self) -> bool {
+        self.is_deletion || !self.schedules.is_empty()
     }
 }
 
@@ -197,7 +200,7 @@ impl<R> Leadership<R> {
     /// Returns a run with the current time and a new seed.
     fn first_run(&mut self, past_calls: CallsMade) -> Run {
         let (number, overlaps) = (self.agents.next_turn(), self.admission.may_overlap());
-        Run { number, now_ms: self.now.wall_ms(), seed: self.seed_of(number), overlaps, past_calls }
+        Run { number, now_ms: self.now.wall_ms(), seed: self.new_seed(), overlaps, past_calls }
     }
 
     pub(super) fn start_turn(&mut self, agent: &AgentRef, mut message: Message, run: Run, role: Role) {
@@ -387,7 +390,7 @@ impl<R> Leadership<R> {
             Decision::Suspend(changes, suspension) => {
                 let obsolete = Obsolete::after(agent, turn.message.id, &changes);
                 let commit = self.take_over(agent, turn, changes, turn.message.origin.with_trace(trace));
-                self.entries.begin_group(!obsolete.schedules.is_empty() || !copies.is_empty());
+                self.entries.begin_group(obsolete.needs_group() || !copies.is_empty());
                 self.suspend(commit, turn, *suspension, calls, notes.as_deref());
                 self.keep_results(copies);
                 self.cancel_obsolete(&[obsolete]);
@@ -409,12 +412,9 @@ impl<R> Leadership<R> {
         let (origin, obsolete) =
             (changes.origin(turn, trace), Obsolete::after(agent, turn.message.id, &changes));
         let commit = self.take_over(agent, turn, changes, origin);
-        self.entries.begin_group(!obsolete.schedules.is_empty() || !copies.is_empty());
+        self.entries.begin_group(obsolete.needs_group() || !copies.is_empty());
         self.commit(commit, &turn.message, Some(turn));
         self.keep_results(copies);
-        if obsolete.is_deletion && turn.message.kind == MessageKind::Delete {
-            self.forget_agent(agent);
-        }
         self.cancel_obsolete(&[obsolete]);
     }
 
@@ -453,9 +453,12 @@ impl<R> Leadership<R> {
         }
     }
 
-    /// Cancels the messages of cancelled schedules. After a deletion, also ends the agent's timers and suspended messages.
-    /// Must precede the agents' next turns, which may be those of these messages.
+    /// Cancels the messages of cancelled schedules. After a deletion, also erases the agent, and ends its timers and suspended
+    /// messages. Must precede the agents' next turns, which may be those of these messages.
     pub(super) fn cancel_obsolete(&mut self, obsolete: &[Obsolete]) {
+        for Obsolete { agent, by, .. } in obsolete.iter().filter(|one| one.is_deletion) {
+            self.erase(agent, *by);
+        }
         for (agent, name) in
             obsolete.iter().flat_map(|one| one.schedules.iter().map(|name| (&one.agent, name)))
         {

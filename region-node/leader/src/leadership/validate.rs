@@ -77,7 +77,7 @@ mod tests {
             node: NodeId(1),
             term: 1,
             leadership: 1,
-            seed: 0,
+            seed: 0.into(),
             program: Default::default(),
             node_load: Default::default(),
             cluster: Default::default(),

@@ -4,6 +4,7 @@
 
 mod calls;
 mod compaction;
+mod deletions;
 mod endings;
 mod history;
 mod keys;

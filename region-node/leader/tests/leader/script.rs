@@ -678,7 +678,7 @@ fn start(term: u64, cluster: Cluster, backlog: Backlog) -> Start {
         node: NodeId(1),
         term,
         leadership: 1,
-        seed: 7 + term.saturating_sub(1),
+        seed: (7 + term.saturating_sub(1)).into(),
         program: program(),
         node_load: NodeLoad::default(),
         cluster,

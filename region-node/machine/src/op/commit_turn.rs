@@ -96,6 +96,7 @@ impl CommitTurn {
             digest: self.digest,
             expires_at_s: self.expires_at_s,
             reply: appended.as_ref().map_or_else(|| self.reply.clone(), Appended::to_reply),
+            number: numbers.of_reply(),
         };
         replies::put(rows, self.message_id, reply)?;
         leave_inbox(rows);

@@ -47,6 +47,8 @@ impl CompletePromise {
             digest: self.digest,
             expires_at_s: self.expires_at_s,
             reply: TurnReply::Response(Bytes::new()),
+            // An empty response is never erased.
+            number: 0,
         };
         replies::forget(rows, self.message_id)?;
         replies::put(rows, self.message_id, reply)?;

@@ -73,6 +73,7 @@ impl FailAttempt {
                     digest: send.digest,
                     expires_at_s,
                     reply: self.failure.clone(),
+                    number: numbers.of_reply(),
                 };
                 replies::put(rows, self.message_id, reply)?;
                 let (to, died_ms) = (self.agent.clone(), self.now_ms);

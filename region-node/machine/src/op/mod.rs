@@ -17,6 +17,7 @@ mod commit_transaction;
 mod commit_turn;
 mod compact_records;
 mod complete_promise;
+mod erase_agent;
 mod fail_attempt;
 mod fire_schedule;
 mod follow_definitions;
@@ -31,6 +32,7 @@ mod note_completion;
 mod part_effects;
 mod prepare_turn;
 mod publication;
+mod purge_replies;
 mod record_finished;
 mod record_step;
 mod record_turn;
@@ -58,6 +60,7 @@ pub use commit_transaction::CommitTransaction;
 pub use commit_turn::{CommitTurn, RowChange};
 pub use compact_records::CompactRecords;
 pub use complete_promise::CompletePromise;
+pub use erase_agent::EraseAgent;
 pub use fail_attempt::{FailAttempt, Next};
 pub use fire_schedule::{FireSchedule, Placed};
 pub use follow_definitions::FollowDefinitions;
@@ -73,6 +76,7 @@ pub use part_effects::PartEffects;
 pub use prepare_turn::PrepareTurn;
 pub(crate) use publication::EventBatches;
 pub use publication::{Appended, Content, Event, KeyedEvent, Publication};
+pub use purge_replies::PurgeReplies;
 pub use record_finished::RecordFinished;
 pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
@@ -143,12 +147,19 @@ pub enum Op {
     CommitTransaction(Box<CommitTransaction>),
     ResolveTurns(ResolveTurns),
     ForgetDecisions(ForgetDecisions),
+    EraseAgent(EraseAgent),
+    PurgeReplies(PurgeReplies),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::EraseAgent(_) | Self::PurgeReplies(_) => Feature::Erasure.version(),
+            Self::RecordTurn(op) if op.turn.seed.has_secret() => Feature::SecretSeeds.version(),
+            Self::FailAttempt(FailAttempt { run: Some(run), .. }) if run.seed.has_secret() => {
+                Feature::SecretSeeds.version()
+            }
             Self::PrepareTurn(_)
             | Self::CommitTransaction(_)
             | Self::ResolveTurns(_)
@@ -233,6 +244,7 @@ impl Op {
             Self::CancelSchedule(op) => Some(&op.agent),
             Self::WakeMessages(op) => Some(&op.agent),
             Self::KeepResult(op) => Some(&op.agent),
+            Self::EraseAgent(op) => Some(&op.agent),
             Self::RecordFinished(op) => Some(&op.key.agent),
             Self::NoteCompletion(op) => Some(&op.agent),
             Self::PrepareTurn(op) => Some(&op.agent),
@@ -253,6 +265,7 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::MarkIdle(_)
+            | Self::PurgeReplies(_)
             | Self::ForgetDecisions(_)
             | Self::Recover(_)
             | Self::Restore(_)
@@ -365,6 +378,8 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::MarkIdle(_)
+            | Self::EraseAgent(_)
+            | Self::PurgeReplies(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -408,6 +423,8 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::MarkIdle(_)
+            | Self::EraseAgent(_)
+            | Self::PurgeReplies(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -454,6 +471,8 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::MarkIdle(_)
+            | Self::EraseAgent(_)
+            | Self::PurgeReplies(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -497,6 +516,8 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::MarkIdle(_)
+            | Self::EraseAgent(_)
+            | Self::PurgeReplies(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -561,6 +582,8 @@ pub enum OpOutcome {
     NotFired,
     /// The schedule with this generation is gone. `was_there` tells whether this operation has deleted it.
     Cancelled { was_there: bool },
+    /// The messages and replies of a deleted agent are erased.
+    Erased { agent: AgentRef },
     /// The region has other data than that of the backup, or a row is malformed. Nothing was changed.
     NotRestored,
     /// The step does not fit the state of the shift. The region's slots are unchanged.

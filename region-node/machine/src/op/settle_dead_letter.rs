@@ -6,9 +6,9 @@ use crate::table::{
     inbox::{self, AcceptedSend, Place},
     numbers::Numbers,
     outbox::{self, OutgoingSend},
-    recorded_turns, replies, steps,
+    replies, steps,
 };
-use afdg_types::{AgentRef, MessageId, RowsError, RowsMut};
+use afdg_types::{AgentRef, RowsError, RowsMut};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,10 +38,10 @@ impl SettleDeadLetter {
         };
         dead_letters::delete(rows, &self.agent, self.number);
         if self.verdict == LetterVerdict::Drop {
-            self.delete_steps(letter.send.message_id, rows)?;
+            steps::delete_of_letter(rows, &self.agent, letter.send.message_id)?;
             return Ok(OpOutcome::Done { more: false });
         }
-        let mut send = letter.send;
+        let (is_erased, mut send) = (letter.is_erased(), letter.send);
         // The original trace has ended long ago.
         send.origin = send.origin.with_linked_trace();
         let message_id = send.message_id;
@@ -49,8 +49,8 @@ impl SettleDeadLetter {
             // The sender may have repeated the message after its id was forgotten.
             let known = replies::get(rows, message_id)?.map(|known| known.reply);
             let is_its_own = known.is_none() || known == send.last_failure;
-            if !is_its_own || inbox::place(rows, message_id)?.is_some() {
-                self.delete_steps(message_id, rows)?;
+            if is_erased || !is_its_own || inbox::place(rows, message_id)?.is_some() {
+                steps::delete_of_letter(rows, &self.agent, message_id)?;
                 return Ok(OpOutcome::LetterIsOver { message_id });
             }
         }
@@ -78,13 +78,5 @@ impl SettleDeadLetter {
                 Ok(OpOutcome::SentAgain { to: letter.to, number, bytes })
             }
         }
-    }
-
-    /// Deletes the steps of the dead letter's message, unless the message was sent again and is in progress.
-    fn delete_steps(&self, id: MessageId, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
-        if inbox::place(rows, id)?.is_some() || recorded_turns::contains(rows, &self.agent, id)? {
-            return Ok(());
-        }
-        steps::delete(rows, &self.agent, id)
     }
 }

@@ -4,9 +4,9 @@
 use super::{
     ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DECISIONS, DEFINITIONS, ENTITIES, EXPIRIES,
     FENCE, FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, IDLE, IDLE_TYPES, INBOX,
-    INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS,
-    PARTS, POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN,
-    ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES,
+    INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, NUMBERS_REPLIES, OUTBOX, OWNERSHIP,
+    PARTITION_HEADS, PARTS, POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE,
+    ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES,
     VALUE_VERSION_WITH_FRONT, accepted_offsets,
     dead_letters::{self, DeadLetter},
     decisions::{self, Decision},
@@ -40,7 +40,7 @@ use bytes::Bytes;
 /// that describe the region itself.
 pub fn is_backed_up(key: &[u8]) -> bool {
     match key.first().copied() {
-        Some(FENCE | RESTORE | OWNERSHIP | PURGE_POSITION | INHERITED_GAP) => false,
+        Some(FENCE | RESTORE | OWNERSHIP | PURGE_POSITION | INHERITED_GAP | NUMBERS_REPLIES) => false,
         Some(ACCEPTED | EXPIRIES | REFUSALS) => false,
         Some(FINISHED_BY_TIME | FINISHED_BY_ID | FINISHED_BYTES | IDLE_TYPES) => false,
         Some(DEFINITIONS | INDEX_STATES | INDEX_ENTRIES) => false,
@@ -131,6 +131,21 @@ pub fn is_of_transaction(row: &BackupRow) -> bool {
         BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. } => {
             send.last_failure.as_ref().is_some_and(is_conflict)
         }
+        _ => false,
+    }
+}
+
+/// Returns `true` if the row needs [`Feature::Erasure`](afdg_types::Feature::Erasure), or has a seed with a secret.
+pub fn is_of_erasure_or_secret(row: &BackupRow) -> bool {
+    let has_secret = |send: &AcceptedSend| send.run.as_ref().is_some_and(|run| run.seed.has_secret());
+    match row {
+        BackupRow::Reply { reply, .. } => {
+            reply.number > 0 || matches!(reply.reply, TurnReply::Failed { reason: Reason::ReplyErased, .. })
+        }
+        BackupRow::Garbage { key, .. } => key.get(1) == Some(&FINISHED),
+        BackupRow::RecordedTurn { turn, .. } => turn.seed.has_secret(),
+        BackupRow::Inbox { send, .. } => has_secret(send),
+        BackupRow::DeadLetter { letter, .. } => letter.is_erased() || has_secret(&letter.send),
         _ => false,
     }
 }
@@ -328,7 +343,7 @@ impl BackupRow {
             }
             ROUTER_REPLIES | LASTING_REPLIES => {
                 let id = MessageId::from_bytes(&key[1..]).map_err(|_| malformed())?;
-                Self::Reply { id, reply: decode_value("reply", value)? }
+                Self::Reply { id, reply: replies::decode(value)? }
             }
             GARBAGE => {
                 let agent = garbage::agent_of(key, value)?.ok_or_else(malformed)?;
@@ -434,7 +449,7 @@ impl BackupRow {
             }
             Self::Reply { id, mut reply } => {
                 reply.expires_at_s = reply.expires_at_s.saturating_add(gap.length_ms.div_ceil(1_000));
-                replies::put(rows, id, reply)?;
+                replies::adopt(rows, id, reply)?;
             }
             Self::Step { key, step } => steps::put(rows, &key, &step)?,
             Self::Finished { key, finished } => finished::put(rows, &key, &finished)?,

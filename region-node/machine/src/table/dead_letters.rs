@@ -1,12 +1,14 @@
 //! Dead letters: sends that failed too often or could not be delivered. Key: `0x24`, the agent on whose side
 //! this happened, a number (u64 BE) that the region has assigned. Value: [`DeadLetter`].
 //!
-//! Dead letters are kept until an operator retries or drops them.
+//! Dead letters are kept until an operator retries or drops them. The deletion of their receiver erases their content.
 
 use super::{
-    DEAD_LETTERS, decode_with_version, encode_with_version, inbox::AcceptedSend, put_numbered, take_numbered,
+    DEAD_LETTERS, decode_with_version, encode_with_version, inbox::AcceptedSend, put_numbered,
+    replies::TurnReply, take_numbered,
 };
-use afdg_types::{AgentRef, Rows, RowsError, RowsMut};
+use afdg_types::{AgentRef, Origin, Reason, Rows, RowsError, RowsMut, steps::Resumed};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -17,6 +19,29 @@ pub struct DeadLetter {
     pub send: AcceptedSend,
     /// Time at which the send became a dead letter, milliseconds since the Unix epoch.
     pub died_ms: u64,
+}
+
+impl DeadLetter {
+    /// Returns `true` if the request is gone, so that the letter can't be retried.
+    pub fn is_erased(&self) -> bool {
+        matches!(&self.send.last_failure, Some(TurnReply::Failed { reason: Reason::ReplyErased, .. }))
+            && self.send.request.is_empty()
+    }
+
+    /// Returns the letter without anything that its sender or its handler has written.
+    pub(crate) fn erased(self) -> Self {
+        let message =
+            "the send has failed, and its request was erased when the agent was deleted; drop it".to_owned();
+        let send = AcceptedSend {
+            method: Resumed::original(&self.send.method).to_owned(),
+            request: Bytes::new(),
+            last_failure: Some(TurnReply::Failed { reason: Reason::ReplyErased, message }),
+            run: None,
+            origin: Origin::EMPTY,
+            ..self.send
+        };
+        Self { send, ..self }
+    }
 }
 
 /// The side on which a send has failed.
@@ -31,6 +56,17 @@ pub enum Side {
 pub fn get(rows: &dyn Rows, agent: &AgentRef, number: u64) -> Result<Option<DeadLetter>, RowsError> {
     let value = rows.get(&put_numbered(DEAD_LETTERS, agent, number))?;
     value.map(|value| decode(&value)).transpose()
+}
+
+/// Returns an agent's first dead letter whose number is at least `from`, with that number.
+pub(crate) fn first_from(
+    rows: &dyn Rows,
+    agent: &AgentRef,
+    from: u64,
+) -> Result<Option<(u64, DeadLetter)>, RowsError> {
+    let [from, to] = [from, u64::MAX].map(|number| put_numbered(DEAD_LETTERS, agent, number));
+    let first = rows.scan(&from, Some(&to), 1)?.pop();
+    first.map(|(key, value)| Ok((take_numbered("dead letter", &key)?.1, decode(&value)?))).transpose()
 }
 
 pub(super) fn decode(value: &[u8]) -> Result<DeadLetter, RowsError> {

@@ -9,7 +9,8 @@
 //! | `0x36`, the agent type | the size of the type's rows in all four tables |
 
 use super::{
-    FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, decode_value, encode_value, put_agent,
+    FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, decode_value, encode_value, garbage,
+    put_agent,
     steps::{self, StepKey, StepState, StoredStep},
     take_agent,
 };
@@ -147,8 +148,37 @@ impl Scope {
     }
 }
 
+/// Returns a row, unless it is garbage.
 pub fn get(rows: &dyn Rows, key: &Key) -> Result<Option<Finished>, RowsError> {
-    rows.get(&key.encode())?.map(|value| decode(&value)).transpose()
+    let own = key.encode();
+    let Some(value) = rows.get(&own)? else { return Ok(None) };
+    if garbage::has_any_from(rows, &own[..own.len() - Stamp::BYTES], &own)? {
+        return Ok(None);
+    }
+    decode(&value).map(Some)
+}
+
+/// Deletes all rows of an agent. Beyond `limit` rows, the others become [garbage].
+pub(crate) fn delete_of_agent(
+    rows: &mut dyn RowsMut,
+    agent: &AgentRef,
+    limit: usize,
+) -> Result<(), RowsError> {
+    let Some(newest) = Scope::Agent(agent.clone()).newest_before(rows, &[u8::MAX; Stamp::BYTES])? else {
+        return Ok(());
+    };
+    if delete_until(rows, &newest, limit)? == limit {
+        garbage::put(rows, &newest.encode(), None)?;
+    }
+    Ok(())
+}
+
+/// Deletes at most `limit` of an agent's rows up to `last`, and returns their number.
+pub(super) fn delete_until(rows: &mut dyn RowsMut, last: &Key, limit: usize) -> Result<usize, RowsError> {
+    let mut oldest = Scope::Agent(last.agent.clone()).oldest(rows, limit)?;
+    oldest.retain(|key| key.stamp <= last.stamp);
+    oldest.iter().try_for_each(|key| delete(rows, key))?;
+    Ok(oldest.len())
 }
 
 pub(super) fn decode(value: &[u8]) -> Result<Finished, RowsError> {

@@ -2,8 +2,10 @@
 //!
 //! Clearing a list of a million items must not delete a million rows in one entry. Instead, the entry adds
 //! the list's prefix to this table, and the leader later has the rows deleted in batches.
+//!
+//! In place of a prefix, the key of a [finished] workflow stands for that row and all earlier ones of its agent.
 
-use super::{GARBAGE, decode_value, encode_value, entities};
+use super::{GARBAGE, decode_value, encode_value, entities, finished};
 use afdg_types::{AgentRef, Rows, RowsError, RowsMut, prefix_end};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,9 @@ pub(crate) fn put(rows: &mut dyn RowsMut, prefix: &[u8], last: Option<Bytes>) ->
 /// Decodes a row of this table. Returns the agent whose rows it deletes.
 pub(super) fn agent_of(key: &[u8], value: &[u8]) -> Result<Option<AgentRef>, RowsError> {
     let Garbage { last } = decode_value("deleted prefix", value)?;
+    if let Some(workflow) = key.get(1..).and_then(finished::Key::decode) {
+        return Ok(last.is_none().then_some(workflow.agent));
+    }
     let Some((agent, _)) = key.get(1..).and_then(entities::parse) else { return Ok(None) };
     let prefix = entities::prefix(&agent);
     let is_own = key[1..].starts_with(&prefix) && last.is_none_or(|(last, _)| last.starts_with(&prefix));
@@ -39,6 +44,12 @@ pub fn any(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(!rows.scan(&[GARBAGE], Some(&[GARBAGE + 1]), 1)?.is_empty())
 }
 
+/// Returns `true` if this table lists something that begins with `prefix`, and is not less than `from`.
+pub(super) fn has_any_from(rows: &dyn Rows, prefix: &[u8], from: &[u8]) -> Result<bool, RowsError> {
+    let [prefix, from] = [prefix, from].map(|key| [&[GARBAGE], key].concat());
+    Ok(!rows.scan(&from, prefix_end(&prefix).as_deref(), 1)?.is_empty())
+}
+
 /// Deletes at most `limit` rows with these prefixes. Returns `true` if more may be left.
 pub(crate) fn collect(rows: &mut dyn RowsMut, limit: usize) -> Result<bool, RowsError> {
     let mut left = limit;
@@ -47,7 +58,10 @@ pub(crate) fn collect(rows: &mut dyn RowsMut, limit: usize) -> Result<bool, Rows
             return Ok(false);
         };
         let prefix = key.slice(1..);
-        let deleted = delete_under(rows, &prefix, left)?;
+        let deleted = match finished::Key::decode(&prefix) {
+            Some(last) => finished::delete_until(rows, &last, left)?,
+            None => delete_under(rows, &prefix, left)?,
+        };
         let all = deleted < left;
         left = left.saturating_sub(deleted.max(1));
         if all {

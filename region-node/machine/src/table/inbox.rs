@@ -8,7 +8,7 @@ use super::{
     put_numbered, replies::TurnReply, take_numbered,
 };
 use crate::CallsMade;
-use afdg_types::{AgentRef, MessageId, Origin, Rows, RowsError, RowsMut};
+use afdg_types::{AgentRef, MessageId, Origin, Rows, RowsError, RowsMut, Seed};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub struct PastRun {
     /// The turn's time, milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Seed of the turn's randomness.
-    pub seed: u64,
+    pub seed: Seed,
     pub calls: CallsMade,
     /// The version of the agent type that should make the next attempt, or `None` if any may. Encoded separately.
     #[serde(skip)]
@@ -152,7 +152,10 @@ pub fn of_agent(rows: &dyn Rows, agent: &AgentRef, limit: usize) -> Result<Vec<A
 }
 
 /// Visits all sends in the inbox, for a new leader. They are grouped by receiver and ordered by number.
-pub fn for_each(rows: &dyn Rows, mut visit: impl FnMut(AgentRef, AcceptedSend)) -> Result<(), RowsError> {
+pub fn for_each(
+    rows: &dyn Rows,
+    mut visit: impl FnMut(Place, AcceptedSend) -> Result<(), RowsError>,
+) -> Result<(), RowsError> {
     // A small number, because each row contains a request.
     const ROWS_AT_ONCE: usize = 32;
     let mut from = vec![INBOX];
@@ -162,7 +165,8 @@ pub fn for_each(rows: &dyn Rows, mut visit: impl FnMut(AgentRef, AcceptedSend)) 
         // The first key after `last`.
         from = [last.as_ref(), &[0]].concat();
         for (key, value) in found {
-            visit(take_numbered("inbox", &key)?.0, decode(&value)?);
+            let (agent, number) = take_numbered("inbox", &key)?;
+            visit(Place { agent, number }, decode(&value)?)?;
         }
     }
 }
@@ -170,7 +174,10 @@ pub fn for_each(rows: &dyn Rows, mut visit: impl FnMut(AgentRef, AcceptedSend)) 
 /// Returns all sends in the inbox, in the order of [`for_each`].
 pub fn all(rows: &dyn Rows) -> Result<Vec<(AgentRef, AcceptedSend)>, RowsError> {
     let mut all = Vec::new();
-    for_each(rows, |agent, send| all.push((agent, send)))?;
+    for_each(rows, |place, send| {
+        all.push((place.agent, send));
+        Ok(())
+    })?;
     Ok(all)
 }
 

@@ -15,6 +15,7 @@ mod compacted_record;
 pub mod dead_letters;
 pub mod decisions;
 pub mod definitions;
+pub mod deletions;
 pub mod entities;
 pub mod fence;
 pub mod finished;
@@ -52,6 +53,7 @@ const PURGE_POSITION: u8 = 0x05;
 const INHERITED_GAP: u8 = 0x06;
 const DEFINITIONS: u8 = 0x07;
 const INDEX_STATES: u8 = 0x08;
+const NUMBERS_REPLIES: u8 = 0x09;
 const ENTITIES: u8 = 0x10;
 const RECORDED_TURNS: u8 = 0x20;
 const INBOX: u8 = 0x21;
@@ -104,6 +106,8 @@ const VALUE_VERSION_OVERLAPPING: u8 = 5;
 /// First byte of a recorded turn that has a [parent](recorded_turns::RecordedTurn::parent). All fields that are encoded
 /// separately follow the value.
 const VALUE_VERSION_WITH_PARENT: u8 = 6;
+/// First byte of a reply that is followed by its [number](replies::Reply::number).
+const VALUE_VERSION_WITH_NUMBER: u8 = 7;
 
 /// Appends the key prefix of an agent: `table, slot (u16 BE), type length (u8), type, key length (u16 BE),
 /// key`. No agent's prefix is the beginning of another agent's prefix.

@@ -7,7 +7,7 @@ use super::{
     ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, DECISIONS, ENTITIES, FINISHED, GARBAGE, IDLE, INBOX,
     INDEX_ENTRIES, LASTING_REPLIES, OUTBOX, PARTITION_HEADS, PARTS, POSITIONS, RECORDED_TURNS,
     ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS, SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value,
-    inbox::Place, replies::Reply,
+    inbox::Place, replies,
 };
 use afdg_types::{
     Rows, RowsError, RowsMut, Slot, SlotSet, prefix_end,
@@ -68,7 +68,7 @@ pub fn slot_of(key: &[u8], value: &[u8]) -> Option<Slot> {
         SlotIn::Value if key[0] == ACCEPTED => {
             Some(Slot::of(&decode_value::<Place>("place", value).ok()?.agent))
         }
-        SlotIn::Value => Some(decode_value::<Reply>("reply", value).ok()?.slot),
+        SlotIn::Value => Some(replies::decode(value).ok()?.slot),
         SlotIn::Nowhere => None,
     }
 }

@@ -11,7 +11,8 @@ use super::{
 };
 use crate::CallsMade;
 use afdg_types::{
-    AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, encoding, limits::STUCK_ERROR_BYTES_MAX,
+    AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, Seed, encoding,
+    limits::STUCK_ERROR_BYTES_MAX,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ pub struct RecordedTurn {
     /// The turn's time, milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Seed of the turn's randomness.
-    pub seed: u64,
+    pub seed: Seed,
     /// Ids of those calls in the chain during which messages of the chain may enter the waiting agent.
     pub reentries: Vec<MessageId>,
     /// Present if the turn is stuck.

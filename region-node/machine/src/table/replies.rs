@@ -11,11 +11,14 @@
 //! creation time (u64 BE, milliseconds since the Unix epoch) before which routers' ids may already be
 //! forgotten. Messages with earlier ids are refused, even if ids are kept for longer by now.
 
-use super::{EXPIRIES, LASTING_REPLIES, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, decode_value, encode_value};
+use super::{
+    EXPIRIES, LASTING_REPLIES, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, VALUE_VERSION_WITH_NUMBER, decode_value,
+    deletions, encode_value, numbers,
+};
 use crate::op::ForgetIds;
 use afdg_types::{
-    AgentError, AgentRef, CHANGED_OTHERS, CallError, GridError, MessageId, MessageIdKind, Reason,
-    RequestDigest, Rows, RowsError, RowsMut, Slot,
+    AgentError, AgentRef, CHANGED_OTHERS, CallError, FINAL_REFUSAL, GridError, MessageId, MessageIdKind,
+    Reason, RequestDigest, Rows, RowsError, RowsMut, Slot, encoding,
     planted::{Bug, planted},
 };
 use bytes::{BufMut, Bytes};
@@ -24,6 +27,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Part of the text of a failure that has followed a change of other agents. Stored failures have no other details.
 pub const EFFECTS_REMAIN: &str = "the effects of its calls and actions remain";
+
+/// The text that replaces the content of a deleted agent's reply.
+const ERASED: &str = "the reply was erased when the agent was deleted";
+/// The first key of the replies.
+pub(super) const START: &[u8] = &[ROUTER_REPLIES];
 
 /// The final result of a turn, which is recorded so that a repeated message gets the same reply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,6 +66,31 @@ impl TurnReply {
         }
     }
 
+    /// Returns `true` for a response, even if it was erased.
+    pub fn is_success(&self) -> bool {
+        matches!(self, Self::Response(_) | Self::Failed { reason: Reason::ReplyErased, .. })
+    }
+
+    /// Returns the reply without the agent's data. It still tells whether the message has taken effect.
+    fn erased(&self) -> Self {
+        match self {
+            Self::Response(response) if response.is_empty() => self.clone(),
+            Self::Response(_) | Self::Failed { reason: Reason::ReplyErased, .. } => Self::Failed {
+                reason: Reason::ReplyErased,
+                message: format!("the message has taken effect, but {ERASED}"),
+            },
+            Self::Refused(error) => {
+                let mut erased = AgentError { message: ERASED.to_owned(), ..error.clone() };
+                erased.metadata.retain(|name, _| name == FINAL_REFUSAL || name == CHANGED_OTHERS);
+                Self::Refused(erased)
+            }
+            Self::Failed { reason, message } if message.contains(EFFECTS_REMAIN) => {
+                Self::Failed { reason: *reason, message: format!("{ERASED}; {EFFECTS_REMAIN}") }
+            }
+            Self::Failed { reason, .. } => Self::Failed { reason: *reason, message: ERASED.to_owned() },
+        }
+    }
+
     /// Returns the number of bytes that come from the agent's code or from a request.
     pub fn bytes(&self) -> usize {
         match self {
@@ -80,6 +113,33 @@ pub struct Reply {
     /// Time from which a lasting id may be forgotten, seconds since the Unix epoch. 0 for a router's id.
     pub expires_at_s: u64,
     pub reply: TurnReply,
+    /// Orders the reply among the [deletions] of its agent. 0 precedes all of them. Encoded separately.
+    #[serde(skip)]
+    pub number: u64,
+}
+
+impl Reply {
+    /// Returns the reply as it appears after its agent's deletion.
+    pub fn erased(&self) -> Self {
+        Self { reply: self.reply.erased(), ..*self }
+    }
+
+    fn encode(&self) -> Result<Bytes, RowsError> {
+        if self.number == 0 {
+            return encode_value(self);
+        }
+        encoding::encode(VALUE_VERSION_WITH_NUMBER, &(self, self.number))
+            .map_err(|error| RowsError(error.to_string()))
+    }
+}
+
+pub(super) fn decode(value: &[u8]) -> Result<Reply, RowsError> {
+    if value.first() != Some(&VALUE_VERSION_WITH_NUMBER) {
+        return decode_value("reply", value);
+    }
+    let (reply, number) = encoding::decode(VALUE_VERSION_WITH_NUMBER, "a stored reply", value)
+        .map_err(|error| RowsError(error.to_string()))?;
+    Ok(Reply { number, ..reply })
 }
 
 /// Returns [`digest_of`] a request in canonical form, which the requests of agents have.
@@ -124,6 +184,11 @@ pub(super) fn key(id: MessageId) -> [u8; 17] {
     key
 }
 
+/// Returns the message id in the key of a reply, or `None` for any other key.
+pub(super) fn id_of(stored: &[u8]) -> Option<MessageId> {
+    MessageId::from_bytes(stored.get(1..)?).ok().filter(|id| key(*id) == stored)
+}
+
 fn expiry_key(expires_at_s: u64, id: MessageId) -> Bytes {
     let mut key = Vec::with_capacity(25);
     key.put_u8(EXPIRIES);
@@ -149,11 +214,12 @@ fn router_end(until_ms: u64) -> [u8; 7] {
     key
 }
 
+/// Returns the stored reply, even if it is [erased](deletions).
 pub fn get(rows: &dyn Rows, id: MessageId) -> Result<Option<Reply>, RowsError> {
     if planted(Bug::RunKnownIdAgain) {
         return Ok(None);
     }
-    rows.get(&key(id))?.map(|value| decode_value("reply", &value)).transpose()
+    rows.get(&key(id))?.map(|value| decode(&value)).transpose()
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, id: MessageId, mut reply: Reply) -> Result<(), RowsError> {
@@ -162,8 +228,22 @@ pub(crate) fn put(rows: &mut dyn RowsMut, id: MessageId, mut reply: Reply) -> Re
     } else {
         rows.put(expiry_key(reply.expires_at_s, id), Bytes::new());
     }
-    rows.put(Bytes::copy_from_slice(&key(id)), encode_value(&reply)?);
+    rows.put(Bytes::copy_from_slice(&key(id)), reply.encode()?);
     Ok(())
+}
+
+/// [`put`] for a reply of another region, which may be a deletion.
+pub(super) fn adopt(rows: &mut dyn RowsMut, id: MessageId, reply: Reply) -> Result<(), RowsError> {
+    if reply.number > 0 {
+        numbers::begin_numbering_replies(rows);
+    }
+    put(rows, id, reply)
+}
+
+/// Returns the time at which the last lasting id expires, or 0.
+pub(super) fn last_expiry_s(rows: &dyn Rows) -> Result<u64, RowsError> {
+    let last = rows.last_at_or_before(&[EXPIRIES], &[EXPIRIES, u8::MAX])?;
+    last.map_or(Ok(0), |(key, _)| Ok(parse_expiry_key(&key)?.0))
 }
 
 /// Extends the expiry of a recorded reply to `expires_at_s`, in seconds since the Unix epoch. Does nothing if
@@ -177,6 +257,14 @@ pub(crate) fn extend_expiry(
     if id.kind() != MessageIdKind::Router && expires_at_s > reply.expires_at_s {
         rows.delete(expiry_key(reply.expires_at_s, id));
         reply.expires_at_s = expires_at_s;
+        // An erased reply must not outlast the deletion that hides it. A turn that repeats its call still needs the content.
+        match deletions::erasing(rows, id, &reply)? {
+            Some(deletion) if id.kind() == MessageIdKind::Derived => {
+                extend_expiry(rows, deletion, expires_at_s.saturating_add(1))?;
+            }
+            Some(_) => reply = reply.erased(),
+            None => {}
+        }
         put(rows, id, reply)?;
     }
     Ok(())

@@ -1,12 +1,12 @@
 //! Writes and deletes the rows of slots that are shifted. Their bytes stay as they are.
 
 use super::{
-    ACCEPTED_OFFSETS, DECISIONS, FINISHED, IDLE, decode_value, finished, idle,
+    ACCEPTED_OFFSETS, DECISIONS, FINISHED, IDLE, finished, idle,
     owned_rows::{is_keyed_by_id, is_reply, slot_of},
-    replies::{self, Reply},
+    replies,
 };
 use afdg_types::{
-    MessageId, RowsError, RowsMut, SlotSet,
+    RowsError, RowsMut, SlotSet,
     planted::{Bug, planted},
     segments::{self, CHUNKS, SEGMENTS, SegmentId},
 };
@@ -52,13 +52,13 @@ pub(crate) fn put(
         rows.put(key.clone(), value.clone());
         return Ok(true);
     }
-    let (Some(id), Ok(reply)) = (id_of_reply(key), decode_value::<Reply>("reply", value)) else {
+    let (Some(id), Ok(reply)) = (replies::id_of(key), replies::decode(value)) else {
         return Ok(false);
     };
     if earlier.is_some() && !planted(Bug::OldExpiryKept) {
         replies::forget(rows, id)?;
     }
-    replies::put(rows, id, reply)?;
+    replies::adopt(rows, id, reply)?;
     Ok(true)
 }
 
@@ -78,16 +78,12 @@ pub(crate) fn delete_found(rows: &mut dyn RowsMut, key: &Bytes) -> Result<(), Ro
         return finished::delete(rows, &key);
     }
     let segment = SegmentId::from_key(key).filter(|_| key[0] == SEGMENTS);
-    match (segment, id_of_reply(key)) {
+    match (segment, replies::id_of(key)) {
         (Some((id, _)), _) => segments::delete(rows, id),
         (None, Some(id)) => replies::forget(rows, id)?,
         (None, None) => rows.delete(key.clone()),
     }
     Ok(())
-}
-
-fn id_of_reply(key: &[u8]) -> Option<MessageId> {
-    MessageId::from_bytes(key.get(1..)?).ok().filter(|id| replies::key(*id) == key)
 }
 
 fn append(rows: &mut dyn RowsMut, key: &[u8], chunk: &Bytes) -> Result<bool, RowsError> {

@@ -3,7 +3,7 @@
 //!
 //! The rows of a message never expire. They are deleted when its reply is committed, or when its dead letter is dropped.
 
-use super::{STEPS, decode_value, encode_value, put_agent, take_agent};
+use super::{STEPS, decode_value, encode_value, inbox, put_agent, recorded_turns, take_agent};
 use afdg_types::{
     AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end,
     steps::{StepResult, note_step},
@@ -137,6 +137,18 @@ pub(crate) fn delete(rows: &mut dyn RowsMut, agent: &AgentRef, id: MessageId) ->
         let Some(next) = next else { return Ok(()) };
         from = next;
     }
+}
+
+/// Deletes the steps of a dead letter's message, unless the message was sent again and is in progress.
+pub(crate) fn delete_of_letter(
+    rows: &mut dyn RowsMut,
+    agent: &AgentRef,
+    id: MessageId,
+) -> Result<(), RowsError> {
+    if inbox::place(rows, id)?.is_some() || recorded_turns::contains(rows, agent, id)? {
+        return Ok(());
+    }
+    delete(rows, agent, id)
 }
 
 /// Returns the value of a message's [note](note_step).

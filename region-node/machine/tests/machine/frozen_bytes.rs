@@ -89,7 +89,7 @@ pub fn recorded() -> RecordedTurn {
         digest: 5,
         chain: vec!["bank.v1.Account/bob".parse().unwrap()],
         now_ms: 1_700_000_000_000,
-        seed: u64::MAX,
+        seed: u64::MAX.into(),
         reentries: vec![lasting_id()],
         stuck: None,
         origin: Origin::EMPTY,
@@ -308,7 +308,7 @@ fn what_was_stored_is_read() {
         rows.insert(unhex(LASTING_REPLY_KEY).into(), unhex(frozen).into());
         rows.insert(unhex(EXPIRY_KEY).into(), Bytes::new());
         let digest = turn(response(), vec![]).digest;
-        let known = Reply { slot: Slot::of(&alice()), digest, expires_at_s: 1_700_000_900, reply };
+        let known = Reply { slot: Slot::of(&alice()), digest, expires_at_s: 1_700_000_900, reply, number: 0 };
         assert_eq!(replies::get(&rows, lasting_id()), Ok(Some(known)));
         let forget = |now_s| ForgetIds { now_s, routers_until_ms: 0 };
         assert_eq!(replies::any_expired(&rows, &forget(1_700_000_900)), Ok(false));

@@ -68,11 +68,11 @@ pub fn outgoing() -> OutgoingSend {
     }
 }
 
-fn accept() -> Op {
+pub fn accept() -> Op {
     Op::AcceptSend(AcceptSend { agent: alice(), send: accepted() })
 }
 
-fn fail(next: Next, run: Option<Box<PastRun>>) -> Op {
+pub fn fail(next: Next, run: Option<Box<PastRun>>) -> Op {
     let (agent, message_id, failure) = (alice(), lasting_id(), failed());
     Op::FailAttempt(FailAttempt {
         agent,
@@ -98,7 +98,7 @@ fn commands() {
     let run = PastRun {
         parent: lasting_id(),
         now_ms: 1_700_000_000_000,
-        seed: 300,
+        seed: 300.into(),
         calls: CallsMade::unknown(),
         version: None,
         overlaps: false,

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod compaction;
+mod deletions;
 mod finished;
 mod frozen_bytes;
 mod frozen_bytes_schedules;

@@ -120,7 +120,7 @@ fn recorded_turn(number: u64, seed: u64) -> RecordedTurn {
         digest: u128::from(number),
         chain: vec![agent("root"), agent("parent")],
         now_ms: 1_000 + number,
-        seed,
+        seed: seed.into(),
         reentries: Vec::new(),
         stuck: None,
         origin: Origin::EMPTY,

@@ -49,7 +49,7 @@ use afdg_region_machine::{
         replies::{self, TurnReply},
     },
 };
-use afdg_types::{AgentError, AgentRef, MessageId, MessageIdKind, Origin, Reason};
+use afdg_types::{AgentError, AgentRef, MessageId, MessageIdKind, Origin, Reason, Seed};
 use bytes::Bytes;
 
 pub fn check(script: &str) {
@@ -129,7 +129,7 @@ fn parse_op(text: &str) -> Op {
                 digest,
                 chain: Vec::new(),
                 now_ms: 1_000,
-                seed,
+                seed: Seed::from(seed),
                 reentries: Vec::new(),
                 stuck: None,
                 origin: Origin::EMPTY,
@@ -238,7 +238,7 @@ fn fail(agent: AgentRef, message_id: MessageId, rest: &[&str]) -> Op {
             run = Some(Box::new(PastRun {
                 parent: message_id,
                 now_ms: 1_000,
-                seed: 7,
+                seed: 7.into(),
                 calls,
                 version: None,
                 overlaps: false,
@@ -377,6 +377,7 @@ fn render_op(outcome: &OpOutcome) -> String {
             format!("{outcome:?}")
         }
         OpOutcome::Appended(appended) => format!("{:?}", appended.to_reply()),
+        OpOutcome::Erased { .. } => "erased".to_owned(),
         OpOutcome::Done { more } => if *more { "more" } else { "done" }.to_owned(),
     }
 }
@@ -412,7 +413,7 @@ fn show(region: &Region) -> Vec<String> {
                     let Stuck { reason, error, since_ms, calls } = *stuck;
                     format!(", stuck since {since_ms}, {} calls, {reason}: {error}", calls.calls().len())
                 });
-                format!("{} recorded {} seed {}{stuck}", agent.key(), render_id(turn.message_id), turn.seed)
+                format!("{} recorded {} seed {:?}{stuck}", agent.key(), render_id(turn.message_id), turn.seed)
             }
             0x21 => {
                 let place = inbox::Place { number: number(&key[key.len() - 8..]), agent: agent_of(key) };
@@ -477,7 +478,7 @@ fn render_send(send: &AcceptedSend) -> String {
         text += &format!(", {} attempts, {} refusals", send.attempts, send.refusals);
     }
     if let Some(run) = &send.run {
-        text += &format!(", {} calls with seed {}", run.calls.calls().len(), run.seed);
+        text += &format!(", {} calls with seed {:?}", run.calls.calls().len(), run.seed);
     }
     text
 }

@@ -50,7 +50,7 @@ impl Region {
             digest: 0,
             chain: Vec::new(),
             now_ms: 0,
-            seed: 0,
+            seed: 0.into(),
             reentries: Vec::new(),
             stuck: None,
             origin: Origin::EMPTY,

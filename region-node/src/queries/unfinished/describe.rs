@@ -22,6 +22,7 @@ use afdg_region_leader::{Handled, LiveMessage, Wanted};
 use afdg_region_machine::table::{
     by_agent::{self, Content, Table, agent_key},
     dead_letters::Side,
+    deletions,
     finished::{self, Finished, Key, Stamp},
     inbox,
     replies::{self, Reply, TurnReply},
@@ -98,9 +99,9 @@ impl Search {
         }
         let is_wanted =
             |reply: &Reply| self.agent.as_ref().is_none_or(|agent| replies::is_for(reply.digest, agent));
-        let reply = replies::get(rows, self.id)?.filter(is_wanted);
+        let reply = deletions::visible_reply(rows, self.id)?.filter(is_wanted);
         let slot = reply.as_ref().map(|reply| reply.slot);
-        let has_succeeded = reply.as_ref().is_some_and(|reply| matches!(reply.reply, TurnReply::Response(_)));
+        let has_succeeded = reply.as_ref().is_some_and(|reply| reply.reply.is_success());
         let stored = finished::find(rows, self.id)?
             .filter(|(key, _)| self.agent.as_ref().is_none_or(|agent| *agent == key.agent));
         if !has_succeeded && let Some((letter, is_at_sender)) = self.scan(rows, Table::DeadLetters, slot)? {
@@ -210,6 +211,7 @@ impl Search {
         let last = entries.first().filter(|last| !last.is_suspension());
         let (error, response) = match reply {
             Some(TurnReply::Response(response)) => (None, Some(response)),
+            Some(erased) if erased.is_success() => (None, None),
             Some(failure) => (Some(short_error(&failure)), None),
             None => {
                 (last?.failure.as_ref().map(|failure| (failure.reason.clone(), failure.text.clone())), None)

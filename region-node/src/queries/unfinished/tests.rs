@@ -69,7 +69,7 @@ impl Region {
             digest,
             chain: Vec::new(),
             now_ms: 800,
-            seed: 0,
+            seed: 0.into(),
             reentries: Vec::new(),
             stuck: None,
             origin,

@@ -117,7 +117,7 @@ impl Owner {
             node: self.here.node,
             term,
             leadership,
-            seed: self.here.world.entropy.random_u64(),
+            seed: self.here.world.entropy.random_seed(),
             program: Arc::clone(&self.here.hosted.program),
             node_load: self.here.load.clone(),
             cluster: self.cluster.clone(),

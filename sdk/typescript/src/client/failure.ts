@@ -5,7 +5,7 @@ import { fromBase64 } from "../schema/read.js";
 
 /** The reasons of the grid after which the request is not known to have had no effect. */
 const UNKNOWN = ["OUTCOME_UNKNOWN", "DEADLINE_OUTCOME_UNKNOWN", "TURN_STUCK"];
-const MAY_FOLLOW_AN_EFFECT = ["ID_EXPIRED", "TURN_ABANDONED", "INTERNAL"];
+const MAY_FOLLOW_AN_EFFECT = ["ID_EXPIRED", "REPLY_ERASED", "TURN_ABANDONED", "INTERNAL"];
 const ELSEWHERE = ["NOT_LEADER", "STALE_ROUTE", "UNREACHABLE", "DRAINING"];
 const LATER = [
   "OVERLOADED",

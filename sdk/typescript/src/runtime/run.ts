@@ -15,6 +15,7 @@ import type { Message } from "./link.js";
 import { unpack } from "./msgpack.js";
 import { mayOverlap, Overlap, type Question } from "./overlap.js";
 import { encodeMessage, fromWire, outcomeOf, type Result } from "./payloads.js";
+import { numbersOf } from "./random.js";
 import { SignalWait } from "./signal-wait.js";
 import { framesOf, summaryOf } from "./trace.js";
 
@@ -67,7 +68,8 @@ export class Run implements Observer {
   readonly key: string;
   readonly messageId: string;
   nowMs: number;
-  private seed: Buffer | bigint;
+  private seed: Buffer;
+  private numbers: Iterator<bigint, never> | undefined;
   private readonly values: Start[8];
   private operations: Message[] = [];
   /** The questions of the round that is being formed. */
@@ -185,22 +187,18 @@ export class Run implements Observer {
     return this.start[9];
   }
 
-  /** Returns the next number of SplitMix64, like Rust's `Context::random_u64`. */
+  /** Returns the turn's next random number, like Rust's `Context::random_u64`. */
   randomU64(): bigint {
     // A recorded action is skipped when the turn runs again, which would shift all later numbers.
     this.checkTurn();
-    const seed = typeof this.seed === "bigint" ? this.seed : this.seed.readBigUInt64BE();
-    this.seed = BigInt.asUintN(64, seed + 0x9e3779b97f4a7c15n);
-    let z = this.seed;
-    z = BigInt.asUintN(64, (z ^ (z >> 30n)) * 0xbf58476d1ce4e5b9n);
-    z = BigInt.asUintN(64, (z ^ (z >> 27n)) * 0x94d049bb133111ebn);
-    return z ^ (z >> 31n);
+    this.numbers ??= numbersOf(this.seed);
+    return this.numbers.next().value;
   }
 
   /** Answers the round's questions in their order, and then those of earlier rounds that have `ended`. */
   deliver(results: Result[], clock?: [nowMs: number, seed: Buffer] | null, ended?: [number, Result][]): void {
     if (this.isOver) return;
-    if (clock) [this.nowMs, this.seed] = clock;
+    if (clock) [this.nowMs, this.seed, this.numbers] = [...clock, undefined];
     let next = 0;
     for (const question of this.asked) answer(question, question.known ?? (results[next++] as Result));
     this.asked = [];

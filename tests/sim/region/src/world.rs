@@ -557,7 +557,7 @@ fn start((term, leadership): (u64, u64), program: &Arc<Program>, seed: u64, back
         node: NodeId(1),
         term,
         leadership,
-        seed,
+        seed: seed.into(),
         program: Arc::clone(program),
         node_load: NodeLoad::default(),
         cluster: Cluster { ownership, limit_units, settings, ..Cluster::default() },

@@ -96,7 +96,7 @@ impl<R> Leadership<R> {
     ) {
         self.transactions.attempts.count_conflict();
         turn.transaction = None;
-        let (now, random) = (self.now.elapsed(), self.seed_of(!turn.number));
+        let (now, random) = (self.now.elapsed(), self.random.next_u64());
         let has_client = turn.message.deadline.is_some();
         let Some(retries) = turn.message.retries_mut() else { return };
         // This attempt has used up its time, and is not the first one. So the next one will probably be as slow.

@@ -115,8 +115,7 @@ impl<R> Leadership<R> {
         copies: Vec<KeepResult>,
         origin: Origin,
     ) -> (HeldPart, TurnReply) {
-        let number = self.agents.next_turn();
-        let (id, handled) = (PartId(self.seed_of(number)), self.describe(&turn.message, Some(turn), false));
+        let (id, handled) = (PartId(self.random.next_u64()), self.describe(&turn.message, Some(turn), false));
         if !changes.has_effects() {
             self.history.add_turn(agent, handled, &changes.output.reply, self.now);
             return (

@@ -236,9 +236,8 @@ impl<R> Leadership<R> {
 
     /// Queues the operation that commits parts, and what has to be in the same entry.
     pub(super) fn push_with_aftermath(&mut self, op: Op, then: Then, taken: TakenOver) {
-        self.entries.begin_group(
-            !taken.copies.is_empty() || taken.obsolete.iter().any(|one| !one.schedules.is_empty()),
-        );
+        self.entries
+            .begin_group(!taken.copies.is_empty() || taken.obsolete.iter().any(Obsolete::needs_group));
         self.entries.push(op, then);
         self.keep_results(taken.copies);
         self.cancel_obsolete(&taken.obsolete);

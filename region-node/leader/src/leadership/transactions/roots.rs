@@ -60,8 +60,7 @@ impl<R> Leadership<R> {
 
     /// Returns a random id.
     pub(in crate::leadership) fn new_message_id(&mut self) -> MessageId {
-        let [high, low] = [(); 2].map(|()| self.agents.next_turn()).map(|number| self.seed_of(number));
-        MessageId::from_router(self.now.wall_ms(), u128::from(high) << 64 | u128::from(low))
+        MessageId::from_router(self.now.wall_ms(), self.random.next_u128())
     }
 
     /// Stops the attempts that have exceeded their time limit.

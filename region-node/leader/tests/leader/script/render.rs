@@ -197,6 +197,8 @@ impl Region {
                 format!("keep {} for {}", op.name, ids.join(" "))
             }
             Op::RecordFinished(op) => format!("finished {}", self.name(op.key.stamp.message_id)),
+            Op::EraseAgent(op) => format!("erase {}", op.agent.key()),
+            Op::PurgeReplies(op) => format!("purge {} replies", op.message_ids.len()),
             Op::ForgetFinished(_) => "forget finished".to_owned(),
             Op::NoteCompletion(op) => format!("note completion {}", self.name(op.message_id)),
             Op::ReleaseVersion(_) => "release version".to_owned(),

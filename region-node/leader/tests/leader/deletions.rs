@@ -1,0 +1,64 @@
+//! A deletion erases the agent's earlier messages, whichever leader finishes it.
+
+use crate::{
+    script::{check, check_after},
+    wakes::{SUSPEND, WAITING},
+};
+
+#[test]
+fn a_deletion_hides_earlier_replies_but_not_its_own_or_later_ones() {
+    check(
+        "
+        format 21
+        call a 1 c1
+        > start a 1
+        end a 1 refused
+        > propose turn a 1 NO
+        commit
+        > reply c1 NO
+        call a 2 c2
+        > start a 2
+        end a 2 delete
+        > propose turn a 2 ok; erase a
+        commit
+        > reply c2 ok
+        history a
+        ",
+    );
+}
+
+#[test]
+fn a_new_leader_ends_the_waiting_messages_of_a_deleted_agent() {
+    check_after(
+        &[WAITING, SUSPEND],
+        "
+        format 21
+        call a 2 c2
+        > start a 2
+        slow
+        end a 2 delete
+        > propose turn a 2 ok; erase a
+        commit
+        > reply c2 ok
+        lead
+        ",
+    );
+}
+
+#[test]
+fn a_new_leader_ends_only_the_sends_to_itself_from_before_the_deletion() {
+    check(
+        "
+        format 21
+        send a 1 a1 from:a due:5000
+        commit
+        call a 2 c2
+        slow
+        end a 2 delete
+        commit
+        send a 3 a3 from:a due:5000
+        commit
+        lead
+        ",
+    );
+}
