@@ -389,7 +389,7 @@ step_long_soak() {
 }
 
 # The upgrades under load start from these.
-earlier_commits=(596bf1a 7b29d74 141487df 9ed9041c)
+earlier_commits=(596bf1a 7b29d74 141487df c0c67ee7 9ed9041c)
 
 step_in_parts "${#earlier_commits[@]}" long earlier 900 "the program of an earlier commit"
 step_earlier() {

@@ -261,6 +261,8 @@ def cluster(c: Collector) -> None:
         c.run("cluster", "servers")
         c.run("agent", "count")
         c.run_until_accepted("node", "may-stop", "node-1")
+    if "afdg cluster purge" in c.commands:
+        c.run_until_accepted("cluster", "purge", REASON)
 
 
 def access(c: Collector) -> None:

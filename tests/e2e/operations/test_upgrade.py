@@ -13,8 +13,8 @@ from support.grid import Grid
 from support.updates import ALL, INDEX, UPGRADE, restart, roll, traffic
 from support.waiting import wait_until
 
-# Two releases, and the last commit with format version 10.
-COMMITS = ["7b29d74", "141487df", "9ed9041c"]
+# Three releases, and the last commit with format version 10.
+COMMITS = ["7b29d74", "141487df", "c0c67ee7", "9ed9041c"]
 # The first rule must keep the caller an administrator.
 FIRST_RULE = ["rule", "add", "cert:admin", "admin", "--reason=test"]
 # Needs format version 14.

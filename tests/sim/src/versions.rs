@@ -99,7 +99,7 @@ impl Versions {
     fn check(&self, turn: &Turn, hosted: &[u32]) {
         let version = turn.version.unwrap_or_default();
         let mut known = self.first.lock();
-        let first = *known.entry((turn.message_id, turn.seed)).or_insert(version);
+        let first = *known.entry((turn.message_id, turn.seed.number())).or_insert(version);
         if first != version && hosted.contains(&first) {
             let what = format_args!(
                 "version {version} runs a turn of {} that version {first} has begun",

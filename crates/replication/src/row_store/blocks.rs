@@ -266,12 +266,11 @@ mod tests {
             (0..1_000).map(|n| change(&format!("{n:04}"), Some("some value"))).collect();
         let blocks = rewrite(b"\x01", None, Bytes::new(), changes.iter()).unwrap().blocks;
         assert!(blocks.len() > 3);
-        assert_eq!(blocks[0].0, b"\x01");
         let mut all = Vec::new();
-        for (number, (bound, block)) in blocks.into_iter().enumerate() {
+        for (bound, block) in blocks {
             assert!(block.len() <= STORED_BYTES_MAX);
             let rows: Vec<Row> = BlockRows::new(block.into()).map(Result::unwrap).collect();
-            assert!(number == 0 || rows[0].0 == bound);
+            assert_eq!(rows[0].0, bound);
             all.extend(rows.into_iter().map(|(key, value)| (key, Some(value))));
         }
         assert_eq!(all, changes);

@@ -6,7 +6,7 @@ use crate::{
 };
 
 #[test]
-fn a_deletion_hides_earlier_replies_but_not_its_own_or_later_ones() {
+fn a_deletion_clears_the_history_and_keeps_its_own_reply() {
     check(
         "
         format 21
@@ -23,6 +23,8 @@ fn a_deletion_hides_earlier_replies_but_not_its_own_or_later_ones() {
         commit
         > reply c2 ok
         history a
+        attach a 2 c3
+        > reply c3 ok
         ",
     );
 }
@@ -41,6 +43,7 @@ fn a_new_leader_ends_the_waiting_messages_of_a_deleted_agent() {
         commit
         > reply c2 ok
         lead
+        > propose turn a 1 TURN_ABANDONED
         ",
     );
 }
@@ -51,13 +54,24 @@ fn a_new_leader_ends_only_the_sends_to_itself_from_before_the_deletion() {
         "
         format 21
         send a 1 a1 from:a due:5000
+        > propose accept a 1
         commit
+        > reply a1 accepted
         call a 2 c2
+        > start a 2
         slow
         end a 2 delete
+        > propose turn a 2 ok; erase a
+        commit
+        > reply c2 ok
+        lead
+        > propose turn a 1 MESSAGE_CANCELLED
+        rows
         commit
         send a 3 a3 from:a due:5000
+        > propose accept a 3
         commit
+        > reply a3 accepted
         lead
         ",
     );

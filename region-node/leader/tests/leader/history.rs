@@ -53,6 +53,7 @@ fn messages_without_a_turn_are_listed_until_the_history_is_turned_off() {
 fn an_operators_deletion_clears_the_history() {
     check(
         "
+        format 21
         call a 1 c1
         > start a 1
         end a 1
@@ -62,7 +63,7 @@ fn an_operators_deletion_clears_the_history() {
         call a 2 c2 delete
         > start a 2
         end a 2 delete
-        > propose turn a 2 ok
+        > propose turn a 2 ok; erase a
         history a
         > 1 Do 0 ms ok
         commit

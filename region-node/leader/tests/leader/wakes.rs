@@ -189,7 +189,7 @@ fn a_deletion_ends_a_waiting_message_instead_of_waking_it() {
         > reply c2 ok
         > reply c3 TURN_ABANDONED
         timeline a
-        > [Turn() ok, Wait(own x) INTERRUPTED]
+        > []
         complete a 1 c4 good
         > propose complete nothing
         commit
