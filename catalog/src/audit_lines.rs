@@ -14,7 +14,7 @@ pub(crate) fn log_new_records(mut state: watch::Receiver<Arc<CatalogState>>) -> 
     async move {
         while state.changed().await.is_ok() {
             let now = Arc::clone(&state.borrow_and_update());
-            for record in now.audit.range(now.audit.partition_point(|record| record.index <= logged)..) {
+            for record in now.audit.after(logged) {
                 let AuditRecord { index, at_ms, actor, reason, action } =
                     name_in_record(&now, record.clone());
                 tracing::info!(target: AUDIT, index, at_ms, actor, action, reason, "audit record");

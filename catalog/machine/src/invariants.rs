@@ -3,7 +3,7 @@
 use crate::{
     CatalogState, NodeState, Region, Reshaping,
     definitions::find_broken,
-    limits::{AUDIT_RECORDS_MAX, NODES_MAX, REGIONS_MAX, SERVERS_MAX, TYPES_BYTES_MAX, TYPES_MAX},
+    limits::{NODES_MAX, REGIONS_MAX, SERVERS_MAX, TYPES_BYTES_MAX, TYPES_MAX},
 };
 use afdg_types::{RegionId, SLOTS};
 use std::collections::BTreeSet;
@@ -204,9 +204,7 @@ impl CatalogState {
         hold!(self.topics.is_consistent(), "{:?}", self.topics);
         find_broken(&self.definitions, &self.topics).map(InvariantBroken).map_or(Ok(()), Err)?;
         crate::apps::find_broken(&self.apps, &self.types).map(InvariantBroken).map_or(Ok(()), Err)?;
-        let indexes: Vec<u64> = self.audit.iter().map(|record| record.index).collect();
-        hold!(indexes.len() <= AUDIT_RECORDS_MAX, "{} audit records", indexes.len());
-        hold!(indexes.is_sorted_by(|a, b| a < b), "audit records out of order: {indexes:?}");
+        hold!(self.audit.is_consistent(), "{} audit records are too large or out of order", self.audit.len());
         Ok(())
     }
 }

@@ -11,6 +11,7 @@
 //! state.
 
 mod apps;
+mod audit_log;
 mod command;
 mod copy;
 #[doc(hidden)]
@@ -28,6 +29,7 @@ mod rows;
 mod state;
 mod topic_additions;
 
+pub use audit_log::{AuditLog, AuditRecord, CATALOG_ACTOR};
 pub use command::{
     AddRegions, AdminAction, AssignSlots, BackedUp, CancelChanges, ChangeApp, ChangeDefinitions, ChangePause,
     ChangeProperties, ChangeRules, ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery,
@@ -46,7 +48,7 @@ pub use planning::{Conditions, PlannedMove, RegionReport, Setback};
 pub use reshaping::{Copies, Goal, Intent, Obstacle, PlannedShift, Refusals, Reshaping};
 pub use room::{DataSize, Fit, Space};
 pub use state::{
-    AgentType, AuditRecord, CATALOG_ACTOR, CatalogState, Cluster, MUST_REGISTER, Method, Move, MoveCause,
-    Node, NodeState, Progress, Region, RegionPhase,
+    AgentType, CatalogState, Cluster, MUST_REGISTER, Method, Move, MoveCause, Node, NodeState, Progress,
+    Region, RegionPhase,
 };
 pub use topic_additions::TopicAdditions;

@@ -26,8 +26,12 @@ pub const ACTOR_BYTES_MAX: usize = 128;
 pub const REASON_BYTES_MAX: usize = 512;
 /// Longest name or filter in an admin action.
 pub const ACTION_PART_BYTES_MAX: usize = 2_048;
-/// Records in the audit log. The oldest are deleted first.
-pub const AUDIT_RECORDS_MAX: usize = 1_000;
+/// Days for which the audit log keeps a record.
+pub const AUDIT_DAYS_MAX: u64 = 90;
+/// Latest audit records that are kept even if they are older.
+pub const AUDIT_RECORDS_MIN: usize = 1_000;
+/// Size of the audit log. Beyond it, the busiest actors of the busiest days lose their oldest records.
+pub const AUDIT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Pauses of types, methods and agents.
 pub const PAUSES_MAX: usize = 256;
 /// Quarantined requests. The oldest are released first.

@@ -133,15 +133,11 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     if old.apps.revision != new.apps.revision {
         rows.put(Bytes::from_static(APPS), encode(&new.apps)?);
     }
-    let last = old.audit.back().map(|record| record.index);
-    for record in new.audit.iter().filter(|record| Some(record.index) > last) {
+    for record in new.audit.without(&old.audit) {
         rows.put(audit_key(record.index), encode(record)?);
     }
-    if old.audit != new.audit {
-        let is_kept = |index: u64| new.audit.binary_search_by_key(&index, |record| record.index).is_ok();
-        for record in old.audit.iter().filter(|record| !is_kept(record.index)) {
-            rows.delete(audit_key(record.index));
-        }
+    for record in old.audit.without(&new.audit) {
+        rows.delete(audit_key(record.index));
     }
     rows.put(Bytes::from_static(STATE), encode(new)?);
     Ok(())
@@ -229,7 +225,7 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     if let Some(row) = rows.get(APPS)? {
         state.apps = decode(APPS, &row)?;
     }
-    scan(rows, AUDIT, |record: AuditRecord| state.audit.push_back(record))?;
+    scan(rows, AUDIT, |record: AuditRecord| state.audit.push(record))?;
     state.validate().map_err(|broken| RowsError(broken.to_string()))?;
     Ok(state)
 }

@@ -1,6 +1,6 @@
 //! The state that the catalog servers replicate.
 
-use crate::{Refusal, Reply, Reshaping, TopicChanged, limits::AUDIT_RECORDS_MAX};
+use crate::{AuditLog, AuditRecord, CATALOG_ACTOR, Refusal, Reply, Reshaping, TopicChanged};
 use afdg_types::{
     ClusterId, ClusterSetting, Epoch, Feature, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
     access::AccessRules,
@@ -89,9 +89,8 @@ pub struct CatalogState {
     pub holds: Arc<Holds>,
     #[serde(skip)]
     pub apps: Arc<Apps>,
-    /// Oldest first.
     #[serde(skip)]
-    pub audit: VecDeque<AuditRecord>,
+    pub audit: AuditLog,
 }
 
 /// Cluster time and log lengths, as last recorded. Recorded about once a minute.
@@ -247,20 +246,6 @@ impl AgentType {
     }
 }
 
-/// The actor of the actions that the catalog carries out on its own.
-pub const CATALOG_ACTOR: &str = "catalog";
-
-/// One recorded action of an administrator, or of the catalog itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditRecord {
-    /// Index of the log entry that holds the action.
-    pub index: u64,
-    pub at_ms: u64,
-    pub actor: String,
-    pub reason: String,
-    pub action: String,
-}
-
 impl CatalogState {
     /// Returns `true` once the regions are placed.
     pub fn is_placed(&self) -> bool {
@@ -361,15 +346,13 @@ impl CatalogState {
         Reply::Recorded { index }
     }
 
-    /// Adds a record to the audit log. If the log is full, removes the oldest record. The catalog's own records take
-    /// at most half of the log.
+    /// Adds a record to the audit log.
     pub(crate) fn audit(&mut self, record: AuditRecord) {
-        self.audit.push_back(record);
-        if self.audit.len() > AUDIT_RECORDS_MAX {
-            let is_own = |record: &AuditRecord| record.actor == CATALOG_ACTOR;
-            let own = self.audit.iter().filter(|record| is_own(record)).count();
-            let oldest_own = self.audit.iter().position(is_own).filter(|_| own > AUDIT_RECORDS_MAX / 2);
-            self.audit.remove(oldest_own.unwrap_or(0));
+        // One wrong clock must not let all records expire.
+        let now_ms = record.at_ms.min(self.progress.time_ms);
+        match self.has(Feature::AuditByAge) {
+            true => self.audit.add_by_age(record, now_ms),
+            false => self.audit.add_by_number(record),
         }
     }
 }

@@ -526,16 +526,16 @@ fn a_type_is_removed_once_no_node_has_it() {
 }
 
 #[test]
-fn only_the_latest_admin_actions_are_kept() {
+fn earlier_format_versions_keep_only_the_latest_admin_actions() {
     let mut s = Script::formed(1, 1);
     s.run(register("a", "ia"));
     s.run(place(1));
-    for _ in 0..limits::AUDIT_RECORDS_MAX + 5 {
+    for _ in 0..limits::AUDIT_RECORDS_MIN + 5 {
         s.run(transfer("ann", "why", 1, 1));
     }
-    assert_eq!(s.machine.state().audit.len(), limits::AUDIT_RECORDS_MAX);
-    assert_eq!(s.machine.state().audit.front().unwrap().index, 9);
-    assert_eq!(s.rows.keys().filter(|key| key.starts_with(b"audit/")).count(), limits::AUDIT_RECORDS_MAX);
+    assert_eq!(s.machine.state().audit.len(), limits::AUDIT_RECORDS_MIN);
+    assert_eq!(s.machine.state().audit.iter().next().unwrap().index, 9);
+    assert_eq!(s.rows.keys().filter(|key| key.starts_with(b"audit/")).count(), limits::AUDIT_RECORDS_MIN);
 }
 
 #[test]

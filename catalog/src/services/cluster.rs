@@ -34,7 +34,8 @@ use afdg_proto::{
     status::of_grid_error,
 };
 use afdg_types::{
-    ClusterSetting, ClusterSettings, GridError, NodeId, Reason, RegionId, TypeLimit, TypeLimits, UnknownLimit,
+    ClusterSetting, ClusterSettings, GridError, NodeId, Reason, RegionId, TypeLimit, TypeLimits,
+    UnknownLimit, limits::LIST_AUDIT_MAX,
 };
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -418,12 +419,12 @@ impl Cluster for ClusterService {
         request: Request<ListAuditRequest>,
     ) -> Result<Response<ListAuditResponse>, Status> {
         let cluster = self.view().await?;
-        let limit = match request.into_inner().limit {
-            0 => AUDIT_RECORDS_DEFAULT,
-            limit => limit,
-        };
+        let ListAuditRequest { limit, page_token } = request.into_inner();
+        // The extension has checked the token. It asks for one more record, to see whether the page is the last.
+        let before = page_token.parse().unwrap_or(u64::MAX);
+        let limit = if limit == 0 { AUDIT_RECORDS_DEFAULT } else { limit.min(LIST_AUDIT_MAX + 1) };
         let records =
-            cluster.state.audit.iter().rev().map(|record| name_in_record(&cluster.state, record.clone()));
+            cluster.state.audit.before(before).map(|record| name_in_record(&cluster.state, record.clone()));
         let records = records.map(|record| admin::AuditRecord {
             index: record.index,
             at_ms: record.at_ms,

@@ -21,7 +21,7 @@ pub struct AuditArgs {
 #[derive(Subcommand, Debug)]
 enum AuditCommand {
     /// List the latest changes, newest first
-    #[command(after_help = "The catalog keeps the last 1,000 records. Catalog servers also write each
+    #[command(after_help = "The catalog keeps records for 90 days. Catalog servers also write each
 record to their logs.")]
     List {
         /// Maximum number of records
@@ -57,7 +57,7 @@ pub async fn run(args: AuditArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     if has_more {
-        tell(format_args!("only the latest {limit} are shown; use --limit 1000 to list all"));
+        tell(format_args!("only the latest {limit} are shown; raise --limit to list more"));
     }
     Ok(process::EXIT_OK)
 }

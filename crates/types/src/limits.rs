@@ -16,6 +16,8 @@ pub const IDENTITY_BYTES_MAX: usize = 1_024;
 pub const METADATA_ENTRIES_MAX: usize = 16;
 /// Maximum total size of the names and values of the metadata that a request passes to handlers.
 pub const METADATA_BYTES_MAX: usize = 1_024;
+/// Maximum total size of the names and values of a token's chosen claims. Enough for 200 groups with UUIDs.
+pub const CLAIMS_BYTES_MAX: usize = 8 * 1024;
 /// Largest body of a request to an HTTP method. Default of its option `body_bytes_max`.
 pub const HTTP_BODY_BYTES_DEFAULT: usize = 1024 * 1024;
 /// Highest value of that option.
@@ -189,6 +191,8 @@ pub const LIST_SCHEDULES_MAX: u32 = 1_000;
 pub const INSPECT_ITEMS_MAX: u32 = 1_000;
 /// Agents returned by one page of a listing.
 pub const LIST_AGENTS_MAX: u32 = 1_000;
+/// Maximum number of audit records in one page.
+pub const LIST_AUDIT_MAX: u32 = 1_000;
 /// Messages or log lines returned by one page of a listing.
 pub const LIST_MESSAGES_MAX: u32 = 1_000;
 /// Length of an interval in the series of rates and durations.

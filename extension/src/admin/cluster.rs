@@ -26,7 +26,7 @@ use afdg_proto::{
 };
 use afdg_router::Router;
 use afdg_runtime::{Apart, CLOCK_OFF_MS_MAX, ClusterClock};
-use afdg_types::{GridError, limits::CALL_TIMEOUT_MS_MAX};
+use afdg_types::{GridError, limits::CALL_TIMEOUT_MS_MAX, limits::LIST_AUDIT_MAX};
 use std::{sync::Arc, time::Duration};
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
@@ -116,10 +116,11 @@ impl ClusterAdmin {
     ) -> Result<ListAuditResponse, GridError> {
         // The token is the index of the previous page's last record.
         let before = page_number(&request.page_token)?;
-        let limit = if request.limit == 0 { AUDIT_RECORDS_DEFAULT } else { request.limit };
-        // The catalog only returns the newest records, and keeps few.
+        let limit =
+            if request.limit == 0 { AUDIT_RECORDS_DEFAULT } else { request.limit.min(LIST_AUDIT_MAX) };
+        // A catalog server of the last release ignores the token, but has at most one full page.
         let newest = if before.is_some() { u32::MAX } else { limit.saturating_add(1) };
-        let request = ListAuditRequest { limit: newest, page_token: String::new() };
+        let request = ListAuditRequest { limit: newest, ..request };
         let mut records = self.catalog.audit(request, within).await?.records;
         records.retain(|record| before.is_none_or(|before| record.index < before));
         let left = records.len();

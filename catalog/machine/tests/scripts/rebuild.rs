@@ -54,7 +54,7 @@ fn only_the_named_administrator_has_access_unless_the_rules_are_kept() {
         assert_eq!(allowed.join(" "), expected);
     }
     let script = rebuilt(&lost(&["cert:old"]), false);
-    let action = &script.machine.state().audit[0].action;
+    let action = &script.machine.state().audit.iter().next().unwrap().action;
     assert!(action.ends_with("remove the rules: cert:old may administer"), "{action}");
 }
 

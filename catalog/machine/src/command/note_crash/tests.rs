@@ -72,7 +72,7 @@ fn a_known_culprit_is_quarantined_once() {
     assert_eq!(court.killed(2, &[1]), [(1, Verdict::Quarantined)]);
     assert_eq!(court.note(2, CrashEvent::TrialWanted(1)), [(1, Verdict::Quarantined)]);
     assert_eq!(court.state.audit.len(), 1);
-    assert!(court.state.audit[0].action.ends_with("to M of a.B/k: stack overflow"));
+    assert!(court.state.audit.iter().next().unwrap().action.ends_with("to M of a.B/k: stack overflow"));
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn entries_and_rows_of_the_catalog_agree() {
     for (index, command) in (1..).zip([form, register, cancel]) {
         applied.apply(index, &convert_command(Role::Catalog, &command.unwrap()).unwrap(), &mut rows).unwrap();
     }
-    assert_eq!(applied.state().audit[0].action, "cancel 1 schedule: rent");
+    assert_eq!(applied.state().audit.iter().next().unwrap().action, "cancel 1 schedule: rent");
 
     let node = (node, NodeState::Live, 20_u64, 20_u64, vec![bank.0], none);
     let (cluster, epochs) = (Some((id, 1_u32, 2_u16, 3_u8, 10_u64)), (1_u64, 1_u64));
