@@ -7,6 +7,7 @@ mod names;
 mod provider_keys;
 #[cfg(test)]
 mod tests;
+mod web_token;
 
 pub use claims::ChosenClaim;
 pub(crate) use key_set::time_left;

@@ -77,6 +77,8 @@ pub enum Feature {
     AuditByAge,
     /// Each identity has its own idempotency keys.
     KeysPerCaller,
+    /// A token's claims have [a limit of their own](crate::limits::CLAIMS_BYTES_MAX).
+    LargeClaims,
     /// Turns have seeds that can't be guessed.
     SecretSeeds,
     /// The deletion of an agent erases its messages and replies.
@@ -113,6 +115,7 @@ impl Feature {
             Self::ClosedByDefault
             | Self::AuditByAge
             | Self::KeysPerCaller
+            | Self::LargeClaims
             | Self::SecretSeeds
             | Self::Erasure => 21,
         }

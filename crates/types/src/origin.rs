@@ -3,7 +3,7 @@
 use crate::{
     GridError, TraceContext,
     access::{CLAIM_PREFIX, Claims},
-    limits::{IDENTITY_BYTES_MAX, METADATA_BYTES_MAX, METADATA_ENTRIES_MAX},
+    limits::{CLAIMS_BYTES_MAX, IDENTITY_BYTES_MAX, METADATA_BYTES_MAX, METADATA_ENTRIES_MAX},
     subscriptions::REPLAY_METADATA,
 };
 use serde::{Deserialize, Serialize};
@@ -27,14 +27,24 @@ impl Origin {
     /// The origin of an anonymous request without metadata that is not traced. Needs no memory and is not stored.
     pub const EMPTY: Self = Self(None);
 
-    /// Creates an origin without a trace. Fails if the identity or the metadata exceed their limits.
+    /// Creates an origin without a trace. Fails if the identity, the metadata or the claims among it exceed their limits.
     pub fn new(caller: Option<Arc<str>>, metadata: BTreeMap<String, String>) -> Result<Self, GridError> {
         if let Some(bytes) = caller.as_deref().map(str::len).filter(|bytes| *bytes > IDENTITY_BYTES_MAX) {
             let text =
                 format!("the caller's identity has {bytes} bytes; at most {IDENTITY_BYTES_MAX} are allowed");
             return Err(GridError::malformed("caller", text));
         }
-        let (entries, bytes) = (metadata.len(), bytes_of(&metadata));
+        let is_claim = |(name, _): &(&String, &String)| name.starts_with(CLAIM_PREFIX);
+        let claim_bytes = bytes_of(metadata.iter().filter(is_claim));
+        if claim_bytes > CLAIMS_BYTES_MAX {
+            let text = format!(
+                "the token's claims that 'jwt.claims' lists have {claim_bytes} bytes; at most {CLAIMS_BYTES_MAX} are \
+                 allowed"
+            );
+            return Err(GridError::malformed("authorization", text));
+        }
+        let others = metadata.iter().filter(|entry| !is_claim(entry));
+        let (entries, bytes) = (others.clone().count(), bytes_of(others));
         if entries > METADATA_ENTRIES_MAX || bytes > METADATA_BYTES_MAX {
             let text = format!(
                 "the metadata for handlers has {entries} entries and {bytes} bytes; at most {METADATA_ENTRIES_MAX} \
@@ -46,17 +56,18 @@ impl Origin {
     }
 
     /// Returns the origin with these claims in place of its own. They are stored among the metadata, under names that no
-    /// header can have, and count towards its limits.
+    /// header can have.
     pub fn with_claims(&self, claims: &Claims) -> Result<Self, GridError> {
         let Parts { caller, mut metadata, trace } = self.0.as_deref().cloned().unwrap_or_default();
         metadata.retain(|name, _| !name.starts_with(CLAIM_PREFIX));
         metadata
             .extend(claims.iter().map(|(name, values)| ([CLAIM_PREFIX, name].concat(), values.join("\n"))));
-        let origin = Self::new(caller, metadata).map_err(|error| GridError {
-            message: format!("{}, including the claims of the token", error.message),
-            ..error
-        })?;
-        Ok(origin.with_trace(trace))
+        Ok(Self::new(caller, metadata)?.with_trace(trace))
+    }
+
+    /// Returns `true` if nodes without [`Feature::LargeClaims`](crate::Feature::LargeClaims) refuse the origin.
+    pub fn has_large_claims(&self) -> bool {
+        self.metadata().len() > METADATA_ENTRIES_MAX || bytes_of(self.metadata()) > METADATA_BYTES_MAX
     }
 
     fn of(parts: Parts) -> Self {
@@ -126,6 +137,6 @@ impl Origin {
     }
 }
 
-fn bytes_of(metadata: &BTreeMap<String, String>) -> usize {
-    metadata.iter().map(|(name, value)| name.len() + value.len()).sum()
+fn bytes_of<'a>(metadata: impl IntoIterator<Item = (&'a String, &'a String)>) -> usize {
+    metadata.into_iter().map(|(name, value)| name.len() + value.len()).sum()
 }

@@ -4,6 +4,9 @@ use afdg_types::access::{Claims, is_claim_name};
 use serde_json::{Map, Value};
 use std::str::FromStr;
 
+/// The claims whose text is a list with spaces between its values: that of RFC 9068, and that of Microsoft Entra.
+const SCOPES: [&str; 2] = ["scope", "scp"];
+
 /// An entry of the setting `jwt.claims`: `NAME`, or `NAME=PATH` for a claim that is nested or has another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChosenClaim {
@@ -35,7 +38,11 @@ pub(super) fn choose(chosen: &[ChosenClaim], payload: &Map<String, Value>) -> Cl
             Some(Value::Array(values)) => values.as_slice(),
             other => other.map(std::slice::from_ref).unwrap_or_default(),
         };
-        values.iter().filter_map(text_of).for_each(|text| claims.entry(name.clone()).or_default().push(text));
+        let mut texts: Vec<String> = values.iter().filter_map(text_of).collect();
+        if SCOPES.contains(&path.as_str()) {
+            texts = texts.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned).collect();
+        }
+        texts.into_iter().for_each(|text| claims.entry(name.clone()).or_default().push(text));
     }
     claims
 }
@@ -68,6 +75,7 @@ mod tests {
         let payload = json!({
             "org": "acme", "https://example.com/tenant": 17, "email": "ann@example.com", "is_staff": false,
             "realm_access": { "roles": ["editor", "a\nadmin", "", {}, "viewer"] }, "huge": 1e30,
+            "scope": "orders:read  orders:write", "scp": ["a", "b c"], "team": "Sales Europe",
         });
         let chosen = [
             "org",
@@ -76,9 +84,15 @@ mod tests {
             "is_staff",
             "huge",
             "gone",
+            "scope",
+            "may=scp",
+            "team",
         ];
         let claims = choose(&chosen.map(|text| text.parse().unwrap()), payload.as_object().unwrap());
-        let expected = json!({ "is_staff": ["false"], "org": ["acme"], "roles": ["editor", "viewer"], "tenant": ["17"] });
+        let expected = json!({
+            "is_staff": ["false"], "org": ["acme"], "roles": ["editor", "viewer"], "tenant": ["17"],
+            "scope": ["orders:read", "orders:write"], "may": ["a", "b", "c"], "team": ["Sales Europe"],
+        });
         assert_eq!(json!(claims), expected);
         assert!(["realm_access.roles", "", "org="].iter().all(|bad| bad.parse::<ChosenClaim>().is_err()));
     }

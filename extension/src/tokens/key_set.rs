@@ -1,19 +1,17 @@
 //! A JSON web key set (RFC 7517), and the verification of JSON web tokens (RFC 7519) with its keys.
 
 use super::{
-    Content, Hash, JwtSettings, KeySource, TokenFileError, Verified,
-    claims::{self, ChosenClaim},
+    Content, Hash, JwtSettings, KeySource, TokenFileError, Verified, claims,
+    web_token::{Payload, WebToken, algorithm},
 };
 use afdg_runtime::Loaded;
 use jsonwebtoken::{
-    Algorithm, DecodingKey, Validation,
-    dangerous::insecure_decode_claims,
-    decode, decode_header,
+    Algorithm, DecodingKey, crypto,
     jwk::{Jwk, KeyOperations, PublicKeyUse},
 };
 use moka::sync::Cache;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::{
     path::Path,
     sync::Arc,
@@ -23,12 +21,10 @@ use std::{
 /// Maximum number of verified JSON web tokens that are remembered, and the time for which they are.
 const VERIFIED_MAX: u64 = 10_000;
 const VERIFIED_TIME_MAX: Duration = Duration::from_secs(60);
-/// Tolerance for the clock of the provider, after `exp` and before `nbf`.
-const LEEWAY_S: u64 = 60;
 
 pub(super) struct KeySet {
     keys: Vec<Key>,
-    chosen: Vec<ChosenClaim>,
+    settings: JwtSettings,
     /// Identity and expiry, in seconds since the Unix epoch, by the hash of the token. Belongs to the keys, so that a
     /// token is verified again after they have changed.
     verified: Cache<Hash, (Arc<Verified>, u64)>,
@@ -37,7 +33,8 @@ pub(super) struct KeySet {
 struct Key {
     id: Option<String>,
     key: DecodingKey,
-    validation: Validation,
+    /// They come from the key and not from the token, which an attacker writes.
+    algorithms: Vec<Algorithm>,
 }
 
 struct Damaged;
@@ -45,15 +42,6 @@ struct Damaged;
 #[derive(Deserialize)]
 struct Document {
     keys: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Claims {
-    sub: String,
-    /// May have a fraction.
-    exp: f64,
-    #[serde(flatten)]
-    others: Map<String, Value>,
 }
 
 impl KeySet {
@@ -101,7 +89,7 @@ impl KeySet {
     fn new(keys: Vec<Key>, settings: &JwtSettings) -> Self {
         Self {
             keys,
-            chosen: settings.claims.clone(),
+            settings: settings.clone(),
             verified: Cache::builder().max_capacity(VERIFIED_MAX).time_to_live(VERIFIED_TIME_MAX).build(),
         }
     }
@@ -114,20 +102,21 @@ impl KeySet {
         {
             return Ok(identity);
         }
-        let header =
-            decode_header(token).map_err(|_| "it is neither known nor a JSON web token".to_owned())?;
-        let mut claims =
-            Err("it is signed with an unknown key, or with one that is not for signatures".to_owned());
-        for key in self.fitting(header.kid.as_deref()) {
-            claims = decode::<Claims>(token, &key.key, &key.validation).map_err(|error| error.to_string());
-            if claims.is_ok() {
-                break;
-            }
+        let token = WebToken::parse(token).ok_or("it is neither known nor a JSON web token")?;
+        let algorithm = algorithm(&token.header.alg).ok_or("its algorithm is not supported")?;
+        let mut fitting = self.fitting(&token).peekable();
+        if fitting.peek().is_none() {
+            return Err("it is signed with an unknown key, or with one that is not for signatures".to_owned());
         }
-        let Claims { sub, exp, mut others } = claims?.claims;
+        if !fitting.any(|key| key.has_signed(&token, algorithm)) {
+            return Err("its signature is wrong, or its algorithm is not that of the key".to_owned());
+        }
+        let payload = token.payload().ok_or("it lacks the text 'sub' or the number 'exp'")?;
+        payload.check(&self.settings, now_s)?;
+        let Payload { sub, exp, mut others } = payload;
         let name = format!("jwt:{sub}");
         others.insert("sub".to_owned(), sub.into());
-        let identity = Verified::new(name, claims::choose(&self.chosen, &others));
+        let identity = Verified::new(name, claims::choose(&self.settings.claims, &others));
         self.verified.insert(hash, (Arc::clone(&identity), exp as u64));
         Ok(identity)
     }
@@ -135,18 +124,19 @@ impl KeySet {
     /// Returns `true` for a JSON web token that none of the keys fits.
     pub(super) fn lacks_key_of(&self, token: &str, hash: Hash) -> bool {
         !self.verified.contains_key(&hash)
-            && decode_header(token).is_ok_and(|header| self.fitting(header.kid.as_deref()).next().is_none())
+            && WebToken::parse(token).is_some_and(|token| self.fitting(&token).next().is_none())
     }
 
-    /// Without the id of a key, any of them may be the right one.
-    fn fitting(&self, id: Option<&str>) -> impl Iterator<Item = &Key> {
-        self.keys.iter().filter(move |key| id.is_none() || key.id.as_deref() == id)
+    /// If the token or a key has no id, the key may be the right one.
+    fn fitting(&self, token: &WebToken<'_>) -> impl Iterator<Item = &Key> {
+        let id = &token.header.kid;
+        self.keys.iter().filter(move |key| id.is_none() || key.id.is_none() || key.id == *id)
     }
 }
 
 /// Returns the time until a JSON web token expires. The token must have been verified.
 pub(crate) fn time_left(token: &str) -> Option<Duration> {
-    let Claims { exp, .. } = insecure_decode_claims(token).ok()?;
+    let Payload { exp, .. } = WebToken::parse(token)?.payload()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     Some(Duration::from_millis((exp * 1_000.0) as u64).saturating_sub(now))
 }
@@ -161,22 +151,22 @@ impl Key {
             ("oct", _) => matches!(settings.keys, KeySource::File(_)),
             _ => false,
         };
+        let named = json["alg"].as_str().map(algorithm);
         let jwk: Jwk = serde_json::from_value(json).map_err(|_| Damaged)?;
         let common = &jwk.common;
         let verifies = common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature)
             && common.key_operations.as_ref().is_none_or(|all| all.contains(&KeyOperations::Verify));
-        // The algorithm comes from the key and not from the token, which an attacker writes.
-        let algorithm = match common.key_algorithm.map(Algorithm::try_from).transpose() {
-            Ok(algorithm) if is_supported && verifies => algorithm,
-            _ => return Ok(None),
-        };
+        if !is_supported || !verifies || named == Some(None) {
+            return Ok(None);
+        }
         let key = DecodingKey::from_jwk(&jwk).map_err(|_| Damaged)?;
-        let mut validation =
-            algorithm.map_or_else(|| Validation::new_for_family(key.family()), Validation::new);
-        validation.set_issuer(&[&settings.issuer]);
-        validation.set_audience(&[&settings.audience]);
-        validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        (validation.validate_nbf, validation.leeway) = (true, LEEWAY_S);
-        Ok(Some(Self { id: jwk.common.key_id, key, validation }))
+        let mut algorithms = key.family().algorithms().to_vec();
+        algorithms.retain(|algorithm| named.is_none_or(|named| named == Some(*algorithm)));
+        Ok(Some(Self { id: jwk.common.key_id, key, algorithms }))
+    }
+
+    fn has_signed(&self, token: &WebToken<'_>, algorithm: Algorithm) -> bool {
+        self.algorithms.contains(&algorithm)
+            && crypto::verify(token.signature, token.signed.as_bytes(), &self.key, algorithm).unwrap_or(false)
     }
 }

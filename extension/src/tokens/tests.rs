@@ -283,3 +283,40 @@ async fn keys_outlast_a_failure_of_the_provider_for_a_day() {
     sleep(2 * FETCH_PAUSE).await;
     assert!(!provider.accepts(&token).await);
 }
+
+#[test]
+fn the_tokens_of_usual_providers_are_accepted() {
+    let signer = Signer::new("k1");
+    let accepts = |issuer: &str, key: Value, header: Value, mut claims: Value| {
+        (claims["sub"], claims["exp"]) = (json!("ann"), json!(get_current_timestamp() + 600));
+        let parts =
+            [header, claims].map(|part| data_encoding::BASE64URL_NOPAD.encode(part.to_string().as_bytes()));
+        let signed = parts.join(".");
+        let signature = jsonwebtoken::crypto::sign(signed.as_bytes(), &signer.key, Algorithm::ES256).unwrap();
+        let token = format!("{signed}.{signature}");
+        let settings = JwtSettings { issuer: issuer.to_owned(), ..settings(KeySource::File("keys".into())) };
+        KeySet::parse(&key_set(&[key]), &settings)
+            .unwrap()
+            .value
+            .verify(&token, hash(token.as_bytes()))
+            .is_ok()
+    };
+    let header = json!({"alg": "ES256", "kid": "k1", "typ": "at+jwt"});
+    for (issuer, claims, expected) in [
+        ("login", json!({"iss": "login", "aud": ["account", "grid"]}), true),
+        ("login", json!({"iss": "login", "client_id": "grid"}), true),
+        ("login", json!({"iss": "login", "client_id": "grid", "aud": "shop"}), false),
+        ("login", json!({"iss": "login", "client_id": "shop"}), false),
+        ("login", json!({"iss": "login"}), false),
+        ("login", json!({"aud": "grid"}), false),
+        ("login", json!({"iss": "login", "aud": "grid", "nbf": "now"}), false),
+        ("login", json!({"iss": "accounts.google.com", "aud": "grid"}), false),
+        ("https://accounts.google.com", json!({"iss": "accounts.google.com", "aud": "grid"}), true),
+    ] {
+        assert_eq!(accepts(issuer, signer.public(), header.clone(), claims.clone()), expected, "{claims}");
+    }
+    let (claims, mut without_id) = (json!({"iss": "login", "aud": "grid"}), signer.public());
+    without_id["kid"].take();
+    assert!(accepts("login", without_id, header, claims.clone()));
+    assert!(!accepts("login", signer.public(), json!({"alg": "ES256", "crit": ["x"], "x": 1}), claims));
+}
