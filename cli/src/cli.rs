@@ -122,6 +122,11 @@ impl Command {
             _ => false,
         }
     }
+
+    /// Returns `true` if the command can write the grid's data into files.
+    fn stores_data(&self) -> bool {
+        matches!(self, Self::Backup(_) | Self::Migrate(_) | Self::Sql(_) | Self::Topic(_))
+    }
 }
 
 /// Parses the command line, runs the command and returns its exit code.
@@ -136,6 +141,9 @@ pub fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
+    if cli.command.stores_data() {
+        afdg_runtime::create_only_private_files();
+    }
     let runtime = match afdg_process::runtime(cli.command.hosts_agents()) {
         Ok(runtime) => runtime,
         Err(error) => {

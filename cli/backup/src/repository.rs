@@ -58,13 +58,18 @@ impl Repository {
         }
     }
 
-    /// Like [`Self::open`], but creates a missing folder. Only its owner can read it.
+    /// Like [`Self::open`], but creates a missing folder. Only their owner can read it, and the backups in any folder.
     pub fn open_or_create(location: &str, key: Option<Key>) -> Result<Self, Error> {
         if let Location::Folder(folder) = Location::parse(location)? {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
             created.map_err(|error| {
                 Error::Invalid(format!("the folder '{}' can't be created: {error}", folder.display()))
             })?;
+            for part in [MANIFESTS, ROWS].map(|name| folder.join(name)) {
+                afdg_runtime::make_private(&part).map_err(|error| {
+                    Error::Invalid(format!("the folder '{}' can't be made private: {error}", part.display()))
+                })?;
+            }
         }
         Self::open(location, key)
     }

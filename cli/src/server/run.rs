@@ -14,7 +14,7 @@ pub(super) async fn serve(
     examples: ExampleArgs,
     workers: WorkerArgs,
 ) -> Result<(), ProcessError> {
-    process.start_log()?;
+    process.prepare_process()?;
     match configuration {
         Configuration::Catalog(config) => catalog(config, &process).await,
         Configuration::RegionNode(config) => {

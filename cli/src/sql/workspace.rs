@@ -5,8 +5,7 @@
 
 use anyhow::Context;
 use std::{
-    fs::Permissions,
-    os::unix::{fs::PermissionsExt, process::CommandExt},
+    os::unix::process::CommandExt,
     path::Path,
     process::{Child, Command, Stdio},
 };
@@ -21,10 +20,7 @@ pub struct Workspace {
 
 impl Workspace {
     pub fn new() -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new()
-            .prefix("afdg-sql-")
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir()
+        let folder = afdg_runtime::temporary_folder("afdg-sql-")
             .context("can't create a temporary folder; set TMPDIR to a folder with free space")?;
         let guard = Command::new("/bin/sh")
             .args(["-c", GUARD_SCRIPT, "afdg-sql-guard"])
@@ -57,7 +53,7 @@ impl Drop for Workspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::process::ExitStatusExt;
+    use std::os::unix::{fs::PermissionsExt, process::ExitStatusExt};
 
     #[test]
     fn the_end_of_the_pipe_ends_the_group_and_removes_the_folder() {

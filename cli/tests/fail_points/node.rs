@@ -38,7 +38,7 @@ pub async fn run(file: Option<&String>) -> Result<()> {
     let file = Path::new(file.context("the file's name is missing")?);
     let environment = |name: &str| std::env::var(name).ok();
     let (config, process) = resolve(read_file(file)?, &mut Settings::new(file, &environment))?;
-    process.start_log()?;
+    process.prepare_process()?;
     let mut host = checkouts(Remote, "charge")
         .into_iter()
         .chain([counter(), relay()])

@@ -103,8 +103,9 @@ impl ProcessSettings {
         Ok(World { metrics_token, schema_registry, ..self.protection.world(role)? })
     }
 
-    /// Starts logging to standard error. Warns of unknown environment variables.
-    pub fn start_log(&self) -> Result<(), SettingsError> {
+    /// Makes new files private, and starts logging to standard error. Warns of unknown environment variables.
+    pub fn prepare_process(&self) -> Result<(), SettingsError> {
+        afdg_runtime::create_only_private_files();
         process::init_tracing(&with_quiet(&self.log), self.json_logs).or_else(settings_error)?;
         for variable in environment::unknown_here() {
             tracing::warn!("{variable}");

@@ -77,7 +77,8 @@ fn unused(is_unused: &bool) -> &'static str {
 }
 
 impl Identity {
-    /// Reads the owner of `folder`. A missing or empty folder is assigned to `server` with this `role`.
+    /// Reads the owner of `folder`. A missing or empty folder is assigned to `server` with this `role`. Makes the
+    /// folder private.
     pub async fn open(
         disk: &dyn Disk,
         folder: &Path,
@@ -119,6 +120,8 @@ impl Identity {
             let (is_unused, found_role, found) = (found.cluster.is_none(), found.role, found.server);
             return Err(IdentityError::OtherServer { folder: name, found_role, found, role, own, is_unused });
         }
+        // Only now is the folder known to have nothing but this server's data.
+        disk.make_private(folder).await.map_err(io_error)?;
         Ok(found)
     }
 

@@ -19,6 +19,10 @@ use std::{
 pub trait Disk: Send + Sync + 'static {
     /// Creates the folder and its missing parents. Also completes a call that was interrupted.
     async fn create_folder(&self, folder: &Path) -> io::Result<()>;
+    /// See [`make_private`](crate::make_private). Does nothing if the implementation has no file system.
+    async fn make_private(&self, _folder: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// Locks the folder against use by other servers until the returned lock is dropped. Fails with
     /// `WouldBlock` if a server of this or another process holds the lock.
     async fn lock_folder(&self, folder: &Path) -> io::Result<Arc<dyn FolderLock>>;
@@ -98,6 +102,11 @@ impl Disk for RealDisk {
     async fn create_folder(&self, folder: &Path) -> io::Result<()> {
         let folder = folder.to_owned();
         blocking(move || folders::create(&folder, sync_folder)).await
+    }
+
+    async fn make_private(&self, folder: &Path) -> io::Result<()> {
+        let folder = folder.to_owned();
+        blocking(move || crate::make_private(&folder)).await
     }
 
     async fn lock_folder(&self, folder: &Path) -> io::Result<Arc<dyn FolderLock>> {

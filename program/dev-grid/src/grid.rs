@@ -118,7 +118,7 @@ impl DevGrid {
             let folder = match &options.data {
                 Some(path) => Folder::Given(path.clone()),
                 None => {
-                    let made = tempfile::Builder::new().prefix("afdg-dev-").tempdir();
+                    let made = afdg_runtime::temporary_folder("afdg-dev-");
                     Folder::Temporary(made.map_err(DevGridError::Folder)?.keep())
                 }
             };

@@ -52,7 +52,7 @@ pub async fn check_types(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError>
 pub fn begin(file: &Path) -> Result<(RegionNodeConfig, ProcessSettings), SettingsError> {
     let environment = |name: &str| std::env::var(name).ok();
     let (config, process) = resolve(read_file(file)?, &mut Settings::new(file, &environment))?;
-    process.start_log()?;
+    process.prepare_process()?;
     Ok((config, process))
 }
 

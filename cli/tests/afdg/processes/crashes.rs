@@ -260,7 +260,7 @@ impl Grid {
 
 async fn run_node(file: &Path) -> Result<()> {
     let (config, process) = resolve(read_file(file)?, &mut Settings::new(file, &|_| None))?;
-    process.start_log()?;
+    process.prepare_process()?;
     let host = NativeHost::new().with(afdg_example_counter::counter()).with(hazard());
     Ok(serve(config, &process, Arc::new(host)).await?)
 }

@@ -29,7 +29,7 @@ struct Ready {
 impl ChildGrid {
     /// Starts `afdg dev` with further `arguments`, and waits until calls succeed.
     pub async fn start(afdg: &Path, arguments: &[&str]) -> io::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("afdg-child-").tempdir()?;
+        let folder = afdg_runtime::temporary_folder("afdg-child-")?;
         let own = ["dev", "--listen", "127.0.0.1:0", UNTIL_STDIN_CLOSES, "--ready-file", READY_FILE];
         let arguments = own.iter().chain(arguments).map(OsString::from);
         let mut process =

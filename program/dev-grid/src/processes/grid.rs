@@ -32,7 +32,7 @@ pub struct ProcessGrid {
 impl ProcessGrid {
     /// Creates a grid on free ports, without starting its servers. Each server gets `arguments`.
     pub async fn prepare(afdg: &Path, options: &Options, arguments: &[&str]) -> io::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("afdg-processes-").tempdir()?;
+        let folder = afdg_runtime::temporary_folder("afdg-processes-")?;
         let (world, servers) = (World::real(), options.servers());
         let (addresses, ports) =
             free_addresses(servers.len(), &*world.net, &*world.entropy).await.map_err(io::Error::other)?;
