@@ -21,6 +21,7 @@ mod help;
 mod migrate;
 mod new;
 mod output;
+mod private_files;
 mod proto;
 mod random;
 mod server;

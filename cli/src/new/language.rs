@@ -6,6 +6,7 @@ use super::{
     source::VERSION,
     template::{COMPOSE_FILE, fill},
 };
+use crate::private_files;
 use std::fmt;
 
 /// The copy that `afdg proto` writes for other protobuf tools.
@@ -63,6 +64,8 @@ impl Language {
             ("{{package}}", name.package()),
             ("{{proto_file}}", name.proto_file()),
             ("{{version}}", VERSION.to_owned()),
+            ("{{private_for_git}}", private_files::for_git()),
+            ("{{private_for_docker}}", private_files::for_docker()),
             ("{{node_build}}", ".".to_owned()),
             ("{{packages}}", packages.dependencies().to_owned()),
         ];

@@ -5,6 +5,7 @@ use super::{
     shell_word,
     source::{Source, VERSION},
 };
+use crate::private_files;
 
 /// The workspace's lock file. Cargo keeps its versions, and removes the crates that the project doesn't use.
 pub(super) const LOCK_FILE: &str = include_str!("../../template/Cargo.lock.in");
@@ -50,6 +51,8 @@ pub(super) fn render(name: &Name, source: &Source) -> Vec<(&'static str, String)
         ("{{agent}}", source.dependency("agent")),
         ("{{agent_build}}", source.dependency("agent/build")),
         ("{{program}}", source.dependency("program")),
+        ("{{private_for_git}}", private_files::for_git()),
+        ("{{private_for_docker}}", private_files::for_docker()),
         ("{{node_build}}", node_build(source)),
     ];
     values.extend(deployment(source));

@@ -2,11 +2,13 @@
 
 import json
 import subprocess
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
 
 from support.grid import NODES, REASON, Grid
+from support.tools import ROOT
 from workers.apps import CART, LOADING, App, cached, create_grid
 from workers.grid import ask_console, check_nothing_is_left, descendants
 
@@ -262,3 +264,21 @@ def test_an_app_adopts_a_type_of_the_nodes_own_files(afdg: Path, scratch: Path) 
         warning = " ".join(grid.execute("app", "remove", "shop", REASON).stderr.split())
         assert f"the nodes' own code has {CART} too" in warning
         assert app.editions() == {1}
+
+
+def test_credentials_get_into_no_release_and_no_image(afdg: Path, scratch: Path) -> None:
+    grid = create_grid(afdg)
+    app = App(grid, scratch / "shop")
+    subprocess.run([afdg, "new", scratch / "new", "--path", ROOT], check=True, capture_output=True)
+    subprocess.run(["git", "init", "--quiet", app.folder], check=True)
+    (app.folder / ".git/info/exclude").write_text("notes.txt\n")
+    credentials = [".env.production", ".env-prod", ".dev.vars", "id_ed25519", "server.pem"]
+    for name in [*credentials, "notes.txt", "prices.txt"]:
+        (app.folder / name).write_text("text")
+    with grid:
+        app.deploy()
+        deployed = {path.name for path in (grid.folder / NODES[0] / "apps").rglob("*")}
+    assert "prices.txt" in deployed and deployed.isdisjoint([*credentials, "notes.txt"]), deployed
+    for file in [".dockerignore", ".gitignore"]:
+        patterns = (scratch / "new" / file).read_text().replace("**/", "").split()
+        assert all(any(fnmatch(name, pattern) for pattern in patterns) for name in credentials), patterns

@@ -4,11 +4,12 @@ use super::{
     npm,
     project::Project,
     python,
-    source::{Files, files_of, is_private, small_content},
+    source::{Files, files_of, is_secret, small_content},
 };
 use crate::{
     failure::{Usage, tell, tell_prose, usage},
     output::{bytes, counted},
+    private_files::is_private,
 };
 use afdg_releases::{Dependencies, Language, Platform, SigningKey, digest_of, pack};
 use anyhow::bail;
@@ -83,7 +84,7 @@ impl Plan {
         key: &SigningKey,
     ) -> anyhow::Result<Option<(Dependencies, Vec<u8>)>> {
         let (scratch, mut platform) =
-            (tempfile::Builder::new().prefix("afdg-deploy-").tempdir()?, self.platform.clone());
+            (afdg_runtime::temporary_folder("afdg-deploy-")?, self.platform.clone());
         let folder = match &self.origin {
             Origin::Nothing => return Ok(None),
             Origin::Folder(folder) => folder.clone(),
@@ -116,8 +117,7 @@ fn packages_in(folder: &Path, language: Language, key: &SigningKey) -> Result<Fi
     let mut walk = WalkBuilder::new(folder);
     walk.standard_filters(false).filter_entry(move |entry| {
         let (name, is_on_top) = (&*entry.file_name().to_string_lossy(), entry.depth() == 1);
-        // A linked package is a project folder.
-        !is_private(name)
+        !(name.starts_with('.') && is_private(entry.file_name()))
             && !match language {
                 Language::Python => {
                     name == "__pycache__"
@@ -130,7 +130,12 @@ fn packages_in(folder: &Path, language: Language, key: &SigningKey) -> Result<Fi
             }
     });
     let mut files = files_of(&mut walk, folder)?;
-    files.retain(|_, path| !small_content(path).is_some_and(|content| key.is_in(&content)));
+    let installed = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    // A linked package is a project folder. The keys in a published one are no secrets, and it may need them.
+    files.retain(|_, path| match path.canonicalize().is_ok_and(|real| real.starts_with(&installed)) {
+        true => !small_content(path).is_some_and(|content| key.is_in(&content)),
+        false => !is_secret(path, key),
+    });
     Ok(files)
 }
 
@@ -163,12 +168,13 @@ mod tests {
         let (folder, key) = (tempfile::tempdir().unwrap(), SigningKey::generate().unwrap());
         let (linked, modules) = (folder.path().join("common"), folder.path().join("node_modules"));
         fs::create_dir_all(linked.join(".git")).and_then(|()| fs::create_dir(&modules)).unwrap();
-        for name in ["index.js", ".env", ".env.local", ".npmrc", ".git/config"] {
+        for name in ["index.js", ".env", ".env.local", ".npmrc", ".git/config", "id_ed25519"] {
             fs::write(linked.join(name), "").unwrap();
         }
         fs::write(linked.join("deploy.key"), key.to_pem()).unwrap();
+        fs::write(modules.join("test.key"), "").unwrap();
         symlink(&linked, modules.join("common")).unwrap();
         let files = packages_in(&modules, Language::TypeScript, &key).unwrap();
-        assert_eq!(Vec::from_iter(files.keys()), [Path::new("common/index.js")]);
+        assert_eq!(Vec::from_iter(files.keys()), ["common/index.js", "test.key"].map(Path::new));
     }
 }

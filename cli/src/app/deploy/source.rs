@@ -1,7 +1,10 @@
 //! Selects the files of a project that belong into its release.
 
 use super::project::Project;
-use crate::failure::{Usage, tell_prose, usage};
+use crate::{
+    failure::{Usage, tell_prose, usage},
+    private_files::is_private,
+};
 use afdg_releases::SigningKey;
 use ignore::{DirEntry, WalkBuilder};
 use std::{
@@ -9,11 +12,11 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// Files with credentials, and histories. No layer has them, even if `.gitignore` lacks them.
-const PRIVATE: [&str; 8] = [".env", ".envrc", ".git", ".hg", ".netrc", ".npmrc", ".pypirc", ".svn"];
 const OF_TOOLS: [&str; 3] = [".DS_Store", "__pycache__", "node_modules"];
+/// Code may mention the header of a private key without having one.
+const OF_CODE: [&str; 7] = ["cjs", "cts", "js", "mjs", "mts", "py", "ts"];
 /// Larger files are not searched for keys.
-const KEY_FILE_BYTES_MAX: u64 = 256 * 1024;
+const KEY_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The paths of files on this machine, by their names in a layer.
 pub(super) type Files = BTreeMap<PathBuf, PathBuf>;
@@ -28,24 +31,24 @@ pub(super) fn select(
         (root.ancestors().any(|above| above.join(".git").exists()), dependencies.map(Path::canonicalize));
     let dependencies = dependencies.and_then(Result::ok);
     let mut walk = WalkBuilder::new(&root);
-    // Only files that are committed with the project count, so that all machines select the same.
     walk.standard_filters(false).git_ignore(true).parents(is_in_git).require_git(is_in_git);
+    walk.git_exclude(is_in_git).git_global(is_in_git).current_dir(&root);
     walk.add_custom_ignore_filename(".afdgignore");
     walk.filter_entry(move |entry| !is_never_source(entry) && Some(entry.path()) != dependencies.as_deref());
     let mut files = files_of(&mut walk, &root)?;
     files.retain(|name, path| {
-        let has_key = has_key(path, key);
-        if has_key {
-            tell_prose(format_args!("{} has a private key, so the release leaves it out", name.display()));
+        let is_secret = is_secret(path, key);
+        if is_secret {
+            tell_prose(format_args!("{} may have credentials, so the release leaves it out", name.display()));
         }
-        !has_key
+        !is_secret
     });
     let plain = |name: &Path| PathBuf::from_iter(name.components().filter(|part| *part != Component::CurDir));
     let needed = project.settings.files.iter().map(PathBuf::from).chain([project.proto()]);
     for name in needed.map(|name| plain(&name)).filter(|name| root.join(name).exists()) {
         if !files.keys().any(|selected| selected.starts_with(&name)) {
             return usage(format!(
-                "the release needs {}, but .gitignore leaves it out; to include a folder such as dist, write !dist into .afdgignore",
+                "the release needs {}, but Git ignores it; to include a folder such as dist, write !dist into .afdgignore",
                 name.display()
             ));
         }
@@ -70,17 +73,13 @@ pub(super) fn files_of(walk: &mut WalkBuilder, root: &Path) -> Result<Files, Usa
     Ok(files)
 }
 
-pub(super) fn is_private(name: &str) -> bool {
-    PRIVATE.contains(&name) || name.starts_with(".env.")
-}
-
 fn is_never_source(entry: &DirEntry) -> bool {
     let (name, path) = (entry.file_name().to_string_lossy(), entry.path());
     let is_file = entry.file_type().is_some_and(|kind| kind.is_file());
     // The SDK comes from the node.
     let is_sdk = name.starts_with("afdg-") && [".whl", ".tgz"].iter().any(|end| name.ends_with(end));
-    is_private(&name)
-        || (is_file && name.ends_with(".env"))
+    // The user is told about other private files.
+    (is_private(entry.file_name()) && (!is_file || name.starts_with('.')))
         || OF_TOOLS.contains(&&*name)
         || is_sdk
         || (!is_file && path.join("pyvenv.cfg").exists())
@@ -92,13 +91,22 @@ pub(super) fn small_content(path: &Path) -> Option<Vec<u8>> {
     is_small.then(|| std::fs::read(path).ok()).flatten()
 }
 
-/// Finds the signing key under any name, and other private keys by their usual names.
-fn has_key(path: &Path, key: &SigningKey) -> bool {
-    let Some(content) = small_content(path) else { return false };
+/// Returns `true` for a file with a [private name](is_private), unless it has only certificates or public keys, and for a
+/// private key under any name.
+pub(super) fn is_secret(path: &Path, key: &SigningKey) -> bool {
+    let content = small_content(path).unwrap_or_default();
     let text = afdg_text::decode_lossy(&content).unwrap_or_default();
-    let is_key_file =
-        path.extension().is_some_and(|end| end == "key" || end == "pem") && text.contains("PRIVATE KEY-----");
-    is_key_file || key.is_in(&content) || key.is_in(text.as_bytes())
+    let has_extension =
+        |extensions: &[&str]| path.extension().is_some_and(|end| extensions.iter().any(|one| end == *one));
+    let labels =
+        Vec::from_iter(text.split("-----BEGIN ").skip(1).filter_map(|block| block.split("-----").next()));
+    let is_public = has_extension(&["key", "pem"])
+        && !labels.is_empty()
+        && labels.iter().all(|label| label.ends_with("CERTIFICATE") || label.ends_with("PUBLIC KEY"));
+    (path.file_name().is_some_and(is_private) && !is_public)
+        || (!has_extension(&OF_CODE) && labels.iter().any(|label| label.contains("PRIVATE KEY")))
+        || key.is_in(&content)
+        || key.is_in(text.as_bytes())
 }
 
 #[cfg(test)]
@@ -124,11 +132,23 @@ mod tests {
         let (in_yaml, other) = (format!("key: |\n  {}", key.to_pem().replace('\n', "\n  ")), other.to_pem());
         let mut files =
             vec![(".gitignore", "\u{feff}/grid\r\n*.log\r\n"), ("ci.yaml", &in_yaml), ("bank.key", &other)];
+        let (public, in_json) =
+            ("-----BEGIN CERTIFICATE-----\nAA==\n", serde_json::json!({ "key": other }).to_string());
+        let both = format!("{public}{other}");
+        files.extend([
+            ("ca.pem", public),
+            ("both.pem", &both),
+            ("robot.json", &in_json),
+            ("deploy_key", &other),
+        ]);
+        files.extend([
+            ("src/pem.py", "HEAD = '-----BEGIN PRIVATE KEY-----'"),
+            (".git/info/exclude", "notes.txt"),
+        ]);
         let left_out = ".env src/.env.local prod.env .npmrc grid/a src/a.log env/pyvenv.cfg env/a.py node_modules/a/b.js \
-                        src/__pycache__/a.pyc vendor/afdg-0.1.3-py3-none-any.whl .git/config built/a.py ../common/prices.py";
-        files.extend(
-            left_out.split(' ').chain(["src/env.py", "src/grid/.rates", "talk.key"]).map(|name| (name, "")),
-        );
+                        src/__pycache__/a.pyc vendor/afdg-0.1.3-py3-none-any.whl .git/config built/a.py ../common/prices.py \
+                        .env-prod .dev.vars src/id_ed25519 .aws/credentials master.key notes.txt";
+        files.extend(left_out.split(' ').chain(["src/env.py", "src/grid/.rates"]).map(|name| (name, "")));
         let (_folder, project) = project(&files);
         symlink("../common", project.folder.join("common")).unwrap();
         let selected = select(&project, &key, Some(&project.folder.join("built"))).unwrap();
@@ -137,11 +157,12 @@ mod tests {
             [
                 ".gitignore",
                 "afdg.toml",
+                "ca.pem",
                 "cart.py",
                 "common/prices.py",
                 "src/env.py",
                 "src/grid/.rates",
-                "talk.key"
+                "src/pem.py"
             ]
         );
     }
@@ -150,7 +171,7 @@ mod tests {
     fn an_ignored_file_that_the_nodes_need_is_an_error() {
         let (_folder, project) = project(&[(".gitignore", "proto"), ("proto/cart.proto", "")]);
         let error = select(&project, &SigningKey::generate().unwrap(), None).unwrap_err();
-        assert!(error.to_string().contains("the release needs proto, but .gitignore"), "{error}");
+        assert!(error.to_string().contains("the release needs proto, but Git ignores it"), "{error}");
         fs::write(project.folder.join(".afdgignore"), "!proto\n.*").unwrap();
         let selected = select(&project, &SigningKey::generate().unwrap(), None).unwrap();
         assert_eq!(
