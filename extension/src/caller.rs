@@ -4,6 +4,7 @@ use crate::{
     access::{Access, Who},
     grpc::{find::Finds, headers, key_field},
     streams::{Client, StreamRequest, Streams, Subscription, cursor_fields},
+    who::is_identity,
 };
 use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
@@ -89,6 +90,10 @@ impl Caller {
         let mut origin = Origin::new(self.who.identity(), headers::for_handlers(headers)?)?;
         if !self.who.claims().is_empty() {
             origin = origin.with_claims(self.who.claims())?;
+            if origin.has_large_claims() && !self.router.routes().has(Feature::LargeClaims) {
+                let text = "the token's claims are too large until an operator runs 'afdg cluster upgrade'";
+                return Err(GridError::malformed("authorization", text));
+            }
         }
         Ok(Self { origin, trace: headers::client_trace(headers), ..self })
     }
@@ -126,23 +131,36 @@ impl Caller {
             None => self.router.new_message_id(),
         };
         let message = OutgoingMessage::call(call.agent, call.method, call.request, id, call.deadline);
-        self.deliver(OutgoingMessage { purpose: call.purpose, ..message })
-            .await
-            .map(|response| (response, id))
+        self.deliver(OutgoingMessage { purpose: call.purpose, ..message }).await
     }
 
-    /// Passes on a message that the client may send, with the client's origin.
-    pub(crate) async fn deliver(&self, mut message: OutgoingMessage) -> Result<Bytes, Status> {
+    /// Passes on a message that the client may send, with the client's origin. Returns the response and the message's id.
+    pub(crate) async fn deliver(&self, mut message: OutgoingMessage) -> Result<(Bytes, MessageId), Status> {
         let refused = |error: GridError| of_grid_error(&error);
-        let (agent, id) = (message.agent.clone(), message.id);
+        let agent = message.agent.clone();
         let (span, origin) = self.start_span(agent.agent_type(), &message.method).map_err(refused)?;
-        let span = span.with_agent(&agent).with_message_id(id);
         message.origin = origin;
+        let mut id = self.router.expected_id(&message);
+        let span = span.with_agent(&agent).with_message_id(id);
         let began = Instant::now();
-        let result = self.router.call(message).await;
+        let result = self.router.call_and_identify(message, Some(&mut id)).await;
         span.end(&result);
         self.access.metrics.called(agent.agent_type(), began.elapsed(), result.as_ref().err());
-        result.map_err(|error| failure_of(&error, agent.agent_type(), id))
+        result.map(|response| (response, id)).map_err(|error| failure_of(&error, agent.agent_type(), id))
+    }
+
+    /// Returns the identity whose idempotency key a request names. `named` is empty for the client's own.
+    pub(crate) fn user_of_key(&self, named: &str) -> Result<Arc<str>, GridError> {
+        let own = self.who.name();
+        if named.is_empty() || *named == *own {
+            return Ok(own);
+        }
+        self.access.check_observe(&self.who)?;
+        if !is_identity(named) {
+            let what = "an identity is 'anonymous', or begins with 'cert:', 'token:' or 'jwt:'";
+            return Err(GridError::malformed("caller", what));
+        }
+        Ok(named.into())
     }
 
     /// Returns `true` for a server-streaming method.
@@ -228,28 +246,33 @@ impl Caller {
         transport_deadline: Option<Instant>,
     ) -> Result<AttachResponse, Status> {
         let deadline = deadline_of(attach.timeout_ms, transport_deadline);
+        let is_by_id = matches!(attach.message, Some(attach_request::Message::MessageId(_)));
+        if is_by_id && !attach.caller.is_empty() {
+            return Err(of_grid_error(&caller_without_key()));
+        }
         if let (true, Some(attach_request::Message::MessageId(id))) =
             (attach.agent.is_empty(), &attach.message)
         {
             return self.attach_by_id(id, &attach.method, deadline).await;
         }
         let message = attached(&attach, deadline);
-        let message = message.map_err(|error| of_call_error(&error.into(), &attach.agent))?;
-        let (id, agent) = (message.id, message.agent.clone());
+        let mut message = message.map_err(|error| of_call_error(&error.into(), &attach.agent))?;
+        let agent = message.agent.clone();
         let allowed = self.access.check_attach(&self.who, agent.as_str(), &attach.method);
         let counted =
             allowed.and_then(|()| self.access.count_read(&self.who, agent.as_str(), &attach.method));
         counted.map_err(|error| of_grid_error(&error))?;
-        // The id of a message with an idempotency key can be computed from the names of its agent and key. So someone
-        // could read the result of another agent's message.
-        if matches!(attach.message, Some(attach_request::Message::MessageId(_)))
-            && id.kind() != MessageIdKind::Router
-        {
+        // Only for a router's id does the region know the identity of the message's client.
+        if is_by_id && message.id.kind() != MessageIdKind::Router {
             self.access.check_observe(&self.who).map_err(|error| of_grid_error(&error))?;
         }
-        let agent_type = agent.agent_type();
-        let to = format!(" to {agent}");
-        let result = self.router.call(message).await.map_err(|error| not_ended(error, &to, id));
+        if !is_by_id || message.id.is_shared() || !self.access.may_observe(&self.who) {
+            let origin = self.user_of_key(&attach.caller).and_then(|name| Origin::new(Some(name), [].into()));
+            message.origin = origin.map_err(|error| of_grid_error(&error))?;
+        }
+        let (agent_type, mut id) = (agent.agent_type(), self.router.expected_id(&message));
+        let result = self.router.call_and_identify(message, Some(&mut id)).await;
+        let result = result.map_err(|error| not_ended(error, &format!(" to {agent}"), id));
         self.check_after_wait(self.access.check_attach(&self.who, agent.as_str(), &attach.method))?;
         match result {
             Ok(response) => Ok(AttachResponse { response, message_id: id.to_string() }),
@@ -378,6 +401,10 @@ fn not_known(id: MessageId) -> GridError {
          yet, or its time is over"
     );
     GridError::new(Reason::NotFound, text).with("resource_type", "message").with("resource_name", id)
+}
+
+pub(crate) fn caller_without_key() -> GridError {
+    GridError::malformed("caller", "it selects the user of an idempotency key; a message id needs none")
 }
 
 fn parse_id(id: &str) -> Result<MessageId, GridError> {

@@ -205,6 +205,11 @@ impl fmt::Display for Who {
     }
 }
 
+/// Returns `true` if a client can have this name.
+pub(crate) fn is_identity(name: &str) -> bool {
+    name == ANONYMOUS || VERIFIED.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// Returns the token in the value `Bearer TOKEN`.
 pub(crate) fn bearer(authorization: &HeaderValue) -> Option<&str> {
     let (scheme, token) = authorization.to_str().ok()?.split_once(' ')?;

@@ -39,6 +39,9 @@ pub struct AttachArgs {
     /// Idempotency key of the message, instead of its id
     #[arg(long, value_name = "KEY", requires = "method")]
     idempotency_key: Option<String>,
+    /// Identity that has used the key, such as jwt:ann [default: your own]
+    #[arg(long, value_name = "IDENTITY", requires = "idempotency_key")]
+    caller: Option<String>,
     /// Method of the message, such as bank.v1.Account/Deposit, if only its id is given
     #[arg(long = "as", value_name = "TYPE/METHOD", conflicts_with = "method")]
     read_as: Option<String>,
@@ -102,14 +105,16 @@ async fn attach(
 ) -> anyhow::Result<u8> {
     let timeout_ms = args.timeout.as_millis() as u64;
     let of = agent.clone();
-    let id = match (&message, agent.parse()) {
-        (Message::IdempotencyKey(key), Ok(agent)) => MessageId::from_idempotency_key(&agent, key).to_string(),
-        (Message::MessageId(id) | Message::IdempotencyKey(id), _) => id.clone(),
-    };
+    let caller = args.caller.clone().unwrap_or_default();
     // Lets the grid check the method, so that another method's response is not decoded.
     let method_name = method.as_ref().map_or("", Method::name).to_owned();
-    let mut attach =
-        Request::new(AttachRequest { agent, message: Some(message), timeout_ms, method: method_name });
+    let mut attach = Request::new(AttachRequest {
+        agent,
+        message: Some(message),
+        timeout_ms,
+        method: method_name,
+        caller,
+    });
     attach.set_timeout(args.timeout + Duration::from_millis(ANSWER_GRACE_MS));
     match client.grid().attach(attach).await {
         Ok(response) => {
@@ -124,7 +129,7 @@ async fn attach(
         }
         Err(status) => {
             let mut failure = CallFailure::of_read(&status);
-            letter::look_for(client, &of, &id, &mut failure).await;
+            letter::look_for(client, &of, &status, &mut failure).await;
             Err(failure.into())
         }
     }

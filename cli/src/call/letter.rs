@@ -6,14 +6,18 @@ use afdg_proto::pb::admin::{DeadLetterFilter, ListDeadLettersRequest};
 use afdg_types::{Reason, Retry, limits::LIST_DEAD_LETTERS_MAX};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::Request;
+use tonic::{Request, Status};
 
 /// Time limit of the search. Short, because the search only adds details to an error that is already known.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Searches for the message's dead letter and records the result in `failure`. If `agent` is empty, searches
+/// Searches for the dead letter of the message that has failed with `status`, and records the result in `failure`. If `agent` is empty, searches
 /// the dead letters of all agents.
-pub async fn look_for(client: &Client, agent: &str, message_id: &str, failure: &mut CallFailure) {
+pub async fn look_for(client: &Client, agent: &str, status: &Status, failure: &mut CallFailure) {
+    // An error without an id is not the result of a message.
+    let Some(message_id) = status.metadata().get("afdg-message-id").and_then(|id| id.to_str().ok()) else {
+        return;
+    };
     // Other failures are temporary, or the request was invalid.
     if failure.retry == Retry::Never && !failure.is_malformed() {
         let found = search(client, agent, message_id, Instant::now() + SEARCH_TIME_MAX).await;

@@ -11,8 +11,7 @@ use afdg_proto::pb::v1::{
     ScatterRequest, ScatterResponse, ScatterResult, ScatterWhereRequest, scatter_result,
 };
 use afdg_runtime::{Entropy, SystemEntropy, process};
-use afdg_types::{AgentRef, MessageId, Retry};
-use anyhow::Context;
+use afdg_types::{AgentRef, Retry};
 use serde_json::json;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
@@ -95,8 +94,7 @@ pub async fn run(
         ..ScatterRequest::default()
     };
     let with_conditions = if message.conditions.is_empty() { "" } else { " with these conditions" };
-    let mut report =
-        Report { method, sent_with: message.send.then_some(&*key), format, ok: 0, failed: 0, unknown: 0 };
+    let mut report = Report { method, is_send: message.send, format, ok: 0, failed: 0, unknown: 0 };
     let (begun, ended) = match start(&client, request, message.conditions).await {
         Ok(pages) => (true, report.print_all(pages.into_inner(), output).await?),
         Err(status) => (false, Err(status)),
@@ -139,10 +137,9 @@ async fn start(
     client.grid().scatter_where(request).await
 }
 
-struct Report<'a> {
+struct Report {
     method: Method,
-    /// The idempotency key, if the message is a send.
-    sent_with: Option<&'a str>,
+    is_send: bool,
     format: Format,
     ok: u64,
     failed: u64,
@@ -150,7 +147,7 @@ struct Report<'a> {
     unknown: u64,
 }
 
-impl Report<'_> {
+impl Report {
     /// Prints results until the stream ends or the reader closes the pipe. Returns the stream's status.
     async fn print_all(
         &mut self,
@@ -177,8 +174,8 @@ impl Report<'_> {
         match result.result {
             Some(scatter_result::Result::Response(response)) => {
                 self.ok += 1;
-                if let Some(key) = self.sent_with {
-                    return accepted(&agent, key, self.format, output);
+                if self.is_send {
+                    return accepted(&agent, &result.message_id, self.format, output);
                 }
                 let response = self.method.decode_line(&response)?;
                 match self.format {
@@ -219,11 +216,8 @@ impl Report<'_> {
     }
 }
 
-/// Prints the id of an accepted send. The id is derived from the agent and the idempotency key.
-fn accepted(agent: &str, key: &str, format: Format, output: &mut Output) -> anyhow::Result<()> {
-    let to: AgentRef =
-        agent.parse().with_context(|| format!("the grid returned the invalid agent name '{agent}'"))?;
-    let id = MessageId::from_idempotency_key(&to, key).to_string();
+/// Prints the id of an accepted send.
+fn accepted(agent: &str, id: &str, format: Format, output: &mut Output) -> anyhow::Result<()> {
     match format {
         Format::Table => output.line(format_args!("{agent}  {id}"))?,
         Format::Json => output.json_line(&json!({"agent": agent, "accepted": true, "message_id": id}))?,

@@ -22,7 +22,7 @@ use afdg_client::internal::Pages;
 use afdg_extension::SCATTER_PARALLEL_MAX;
 use afdg_proto::pb::{admin::ListTypesRequest, v1::CallRequest};
 use afdg_runtime::{Entropy, SystemEntropy, process};
-use afdg_types::{AgentRef, MessageId, Reason, limits::IDEMPOTENCY_KEY_BYTES_MAX, streams::check_cursor};
+use afdg_types::{AgentRef, Reason, limits::IDEMPOTENCY_KEY_BYTES_MAX, streams::check_cursor};
 use anyhow::Context;
 use clap::Args;
 use many::{Message, Recipient};
@@ -203,8 +203,7 @@ async fn call_one(
             let is_other = failure.reason == Reason::IdReused.as_str();
             if is_repeatable && !is_other {
                 // An earlier send with the same key may have become a dead letter.
-                let id = MessageId::from_idempotency_key(&agent, &key).to_string();
-                letter::look_for(client, agent.as_str(), &id, &mut failure).await;
+                letter::look_for(client, agent.as_str(), &status, &mut failure).await;
                 failure.letter = failure.letter.filter(|letter| matches!(letter, LetterKnown::Is(_)));
             }
             Err(failure.into())

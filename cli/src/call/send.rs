@@ -12,7 +12,6 @@ use crate::{
 };
 use afdg_proto::pb::v1::SendRequest;
 use afdg_runtime::{Entropy, SystemEntropy, process};
-use afdg_types::MessageId;
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;
@@ -107,8 +106,7 @@ pub async fn run(args: SendArgs, output: &mut Output) -> anyhow::Result<u8> {
             let mut failure = CallFailure::of_status(&status);
             failure.repeat_with = Some(format!("--idempotency-key {key}"));
             // An earlier send with the same key may have become a dead letter.
-            let id = MessageId::from_idempotency_key(&agent, &key).to_string();
-            letter::look_for(&client, agent.as_str(), &id, &mut failure).await;
+            letter::look_for(&client, agent.as_str(), &status, &mut failure).await;
             Err(failure.into())
         }
     }

@@ -11,8 +11,8 @@ use crate::{
 };
 use afdg_region_client::{Answer, ForwardError, ForwardResult};
 use afdg_types::{
-    CallError, Control, FailedAttempts, GridError, MessageIdKind, Purpose, Reason, RequestDigest, Retry,
-    Slot,
+    CallError, Control, FailedAttempts, GridError, MessageId, MessageIdKind, Purpose, Reason, RequestDigest,
+    Retry, Slot,
     planted::{Bug, planted},
     shares::Holder,
 };
@@ -34,6 +34,8 @@ pub(crate) struct Journey<'a> {
     caller: u64,
     /// The client whose share of a node's queue the attempts use.
     holder: Option<&'a Holder>,
+    /// Receives the id under which the region knows a message with an idempotency key.
+    known_id: Option<&'a mut MessageId>,
     course: Course,
     /// When the message is abandoned. If the caller has no deadline, this is the time until which the
     /// receiver remembers the message.
@@ -82,6 +84,7 @@ impl<'a> Journey<'a> {
             request_digest,
             caller,
             holder: None,
+            known_id: None,
             course: Course::to_slot(table, Slot::of(&message.agent)),
             deadline,
             attempts: Attempts::default(),
@@ -95,8 +98,8 @@ impl<'a> Journey<'a> {
         }
     }
 
-    pub(crate) fn of(self, holder: Option<&'a Holder>) -> Self {
-        Self { holder, ..self }
+    pub(crate) fn of(self, holder: Option<&'a Holder>, known_id: Option<&'a mut MessageId>) -> Self {
+        Self { holder, known_id, ..self }
     }
 
     /// Forwards the message until there is a final result.
@@ -108,6 +111,7 @@ impl<'a> Journey<'a> {
                 Next::Result(stop, result) => (stop, result),
                 Next::Wait(until) => match self.attempts.next(until.min(self.deadline)).await {
                     Some((stop, result)) => {
+                        let result = self.learn_id(result);
                         self.learn_rate(stop, &result);
                         (stop, result)
                     }
@@ -183,6 +187,15 @@ impl<'a> Journey<'a> {
             self.has_rate_permit = true;
         }
         Ok(())
+    }
+
+    /// Returns the result without the message's id.
+    fn learn_id(&mut self, result: ForwardResult) -> ForwardResult {
+        let Ok(Answer::Keyed { id, answer }) = result else { return result };
+        if let Some(known_id) = &mut self.known_id {
+            **known_id = id;
+        }
+        Ok(*answer)
     }
 
     fn learn_rate(&self, stop: Stop, result: &ForwardResult) {
@@ -309,7 +322,7 @@ impl<'a> Journey<'a> {
     fn deadline_passed(mut self) -> Result<Bytes, CallError> {
         let now = Instant::now();
         for (began, result) in self.attempts.give_up() {
-            let error = match result {
+            let error = match self.learn_id(result) {
                 Err(ForwardError::Lost(_)) => unanswered(now - began),
                 result => match verdict::of(result) {
                     // Another attempt may have reached a node that can run the message.
@@ -342,7 +355,7 @@ impl<'a> Journey<'a> {
                 .with("last_reason", cause.reason),
             None => GridError::new(reason, text),
         };
-        Err(error.with("message_id", self.message.id).into())
+        Err(error.with("message_id", self.known_id.map_or(self.message.id, |id| *id)).into())
     }
 }
 

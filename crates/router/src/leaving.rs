@@ -21,11 +21,12 @@ pub(crate) struct Leaving<'a> {
 }
 
 impl<'a> Leaving<'a> {
-    pub(crate) fn of(router: &'a Router, message: &OutgoingMessage) -> Self {
+    /// `id` is the message's id in its region.
+    pub(crate) fn of(router: &'a Router, message: &OutgoingMessage, id: MessageId) -> Self {
         let is_clients = message.purpose == Purpose::Call && message.deadline.is_some();
         // 0 means that there is no caller.
         let caller = || router.random_u64().max(1);
-        Self { router, message: is_clients.then(|| (message.agent.clone(), message.id, caller())) }
+        Self { router, message: is_clients.then(|| (message.agent.clone(), id, caller())) }
     }
 
     /// Returns the number that identifies the caller in the region, or 0.

@@ -30,6 +30,7 @@ mod backoff;
 mod course;
 mod coverage;
 mod find;
+mod identities;
 mod itinerary;
 mod journey;
 mod leaving;
@@ -47,6 +48,7 @@ mod watch;
 
 pub use coverage::{Covering, Part, ask_slots, change_slots, split_by_region};
 pub use find::{Found, Whereabouts};
+pub use identities::{identity_hash, own_id};
 pub use message::OutgoingMessage;
 pub use partitions::{PartitionData, PartitionRead, ReadLimits, Start, grid_error};
 pub use questions::{Answered, ask_leader, ask_slot_leader, change_at_leader, change_at_slot_leader};

@@ -5,6 +5,7 @@ use crate::{
     admission::{Admission, Admitted},
     backoff::{Pauses, RetryBudget},
     find::SEARCHES_MAX,
+    identities::own_id,
     journey::Journey,
     leaving::{LEAVING_MAX, Leaving},
     rates::Rates,
@@ -14,7 +15,8 @@ use afdg_catalog_client::{Routes, TypeInfo};
 use afdg_region_client::{RegionClient, RegionClients};
 use afdg_runtime::{Clock, Entropy, World};
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest, Slot,
+    AgentRef, CallError, Feature, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest,
+    Slot,
     apps::LAYER_TYPE,
     is_built_in,
     limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
@@ -112,6 +114,25 @@ impl Router {
     /// Dropping the future stops the retries. For a client's call, it also tells the region that this caller
     /// has stopped waiting. A delivered attempt can still take effect.
     pub fn call(&self, message: OutgoingMessage) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        self.call_and_identify(message, None)
+    }
+
+    /// Returns the id that a new message will have in its region. It differs from `message.id` if that is
+    /// [shared](MessageId::is_shared).
+    pub fn expected_id(&self, message: &OutgoingMessage) -> MessageId {
+        match message.id.is_shared() && self.inner.routes.borrow().has(Feature::KeysPerCaller) {
+            true => own_id(message.id, &message.agent, message.origin.caller()),
+            false => message.id,
+        }
+    }
+
+    /// Like [`call`](Self::call). Replaces the [expected](Self::expected_id) id in `known_id` by the one that the region reports.
+    /// They differ if the idempotency key was first used before the cluster's upgrade.
+    pub fn call_and_identify<'a>(
+        &'a self,
+        message: OutgoingMessage,
+        known_id: Option<&'a mut MessageId>,
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         async move {
             let inner = &*self.inner;
             let bytes = message.request.len();
@@ -135,9 +156,9 @@ impl Router {
             if let Some(info) = info.filter(|_| message.purpose.has_turn()) {
                 check_method(info, &message.method, &message.purpose)?;
             }
-            let leaving = Leaving::of(self, &message);
+            let leaving = Leaving::of(self, &message, known_id.as_deref().copied().unwrap_or(message.id));
             let result = Journey::new(inner, &message, leaving.caller(), table, deadline)
-                .of(self.holder.as_ref())
+                .of(self.holder.as_ref(), known_id)
                 .forward()
                 .await;
             leaving.stays();

@@ -38,6 +38,7 @@ pub(crate) fn of(result: ForwardResult) -> Verdict {
         Ok(Answer::Response(response)) => Verdict::Done(Ok(response)),
         Ok(Answer::AgentError(error)) => Verdict::Done(Err(error.into())),
         Ok(Answer::GridError { error, leader }) => of_grid_error(error, leader),
+        Ok(Answer::Keyed { answer, .. }) => of(Ok(*answer)),
         Err(ForwardError::Refused(error)) => of_grid_error(error, None),
         Err(ForwardError::NotSent(why)) => of_grid_error(GridError::new(Reason::Unreachable, why), None),
         Err(ForwardError::Lost(why)) => of_grid_error(GridError::new(Reason::OutcomeUnknown, why), None),

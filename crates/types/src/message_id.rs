@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 ///
 /// - Ids created by a router have version 7: 48 bits of Unix time in milliseconds and 74 random bits.
 /// - Ids derived from an idempotency key, or from the message that caused this one, have version 8: a hash.
+/// - Ids derived from an idempotency key and its [caller](Self::of_caller) have version 5: a cryptographic hash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MessageId([u8; 16]);
@@ -25,6 +26,7 @@ pub enum MessageIdKind {
     Derived,
 }
 
+const VERSION_OF_CALLER: u8 = 0x50;
 const VERSION_ROUTER: u8 = 0x70;
 const VERSION_HASHED: u8 = 0x80;
 const VARIANT_ROUTER_OR_KEYED: u8 = 0x80;
@@ -45,7 +47,7 @@ impl MessageId {
         Self(bytes)
     }
 
-    /// Returns the id of all messages to `agent` with this idempotency key.
+    /// Returns the [shared](Self::is_shared) id of all messages to `agent` with this idempotency key.
     pub fn from_idempotency_key(agent: &AgentRef, idempotency_key: &str) -> Self {
         let mut hasher = Xxh3::new();
         hasher.update(agent.as_str().as_bytes());
@@ -62,6 +64,22 @@ impl MessageId {
             hasher.update(part);
         }
         Self::hashed(hasher.digest128(), 0)
+    }
+
+    /// Returns one caller's own id for the idempotency key of `shared`. `hash` is a cryptographic hash of both.
+    ///
+    /// Anybody can find a key with a given shared id, so the two kinds have different versions. They begin with the same
+    /// four bytes, so that looking up both reads one block of rows.
+    pub fn of_caller(shared: MessageId, hash: u128) -> Self {
+        let Self(mut bytes) = Self::hashed(hash, 0);
+        bytes[..4].copy_from_slice(&shared.0[..4]);
+        bytes[6] = VERSION_OF_CALLER | bytes[6] & 0x0f;
+        Self(bytes)
+    }
+
+    /// Returns `true` for the id of an idempotency key that is the same for all callers.
+    pub fn is_shared(self) -> bool {
+        self.0[6] & 0xf0 == VERSION_HASHED && self.kind() == MessageIdKind::Keyed
     }
 
     /// Returns the parent of the calls and sends of a message whose id is `keyed`, and which has arrived at `time_ms`.
@@ -159,7 +177,7 @@ impl MessageId {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, MessageIdError> {
         let bytes: [u8; 16] = bytes.try_into().map_err(|_| MessageIdError)?;
         match (bytes[6] & 0xf0, bytes[8] & 0xc0) {
-            (VERSION_ROUTER | VERSION_HASHED, 0x80) => Ok(Self(bytes)),
+            (VERSION_OF_CALLER | VERSION_ROUTER | VERSION_HASHED, 0x80) => Ok(Self(bytes)),
             _ => Err(MessageIdError),
         }
     }
@@ -167,7 +185,7 @@ impl MessageId {
 
 /// The error for bytes or a text that are not a valid message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a message id has 16 bytes, written like a UUID of version 7 or 8")]
+#[error("a message id has 16 bytes, written like a UUID of version 5, 7 or 8")]
 pub struct MessageIdError;
 
 impl fmt::Display for MessageId {

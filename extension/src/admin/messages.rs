@@ -10,7 +10,7 @@ use crate::{
         senders::name_partitions,
         series,
     },
-    caller::Caller,
+    caller::{Caller, caller_without_key},
     grpc::{complete, headers::check_idempotency_key},
     who::Who,
 };
@@ -32,7 +32,7 @@ use afdg_proto::{
     status::of_call_error,
 };
 use afdg_region_client::RegionClient;
-use afdg_router::{Router, ask_slots, change_at_slot_leader};
+use afdg_router::{Router, ask_slots, change_at_slot_leader, own_id};
 use afdg_types::{
     AgentRef, CallError, Feature, GridError, MessageId, MessageIdKind, Reason, RegionId, SLOTS, Slot,
     SlotSet, apps::Apps, limits::LIST_MESSAGES_MAX, steps::PromiseId, topics::is_system_type,
@@ -81,8 +81,11 @@ impl Messages for MessagesAdmin {
         let until = Instant::now() + time_for(request.metadata())?;
         let caller = self.caller.of(request.extensions());
         let SaveMessageRequest { agent, message_id } = request.into_inner();
-        let request =
-            DescribeMessageRequest { agent, message: Some(Named::MessageId(message_id)), ended_ms: 0 };
+        let request = DescribeMessageRequest {
+            agent,
+            message: Some(Named::MessageId(message_id)),
+            ..Default::default()
+        };
         let saved = async {
             let found = self.describe(&caller, request, until).await?.message.unwrap_or_default();
             let id = parse_id(&found.message_id)?;
@@ -297,9 +300,22 @@ impl MessagesAdmin {
         until: Instant,
     ) -> Result<DescribeMessageResponse, CallError> {
         let agent = permitted_agent(caller, &request.agent)?;
-        let id = message_id(agent.as_ref(), request.message)?;
-        if let Some(found) = find(&self.router, agent.as_ref(), (id, request.ended_ms), until).await? {
-            return Ok(found);
+        let is_by_key = matches!(request.message, Some(Named::IdempotencyKey(_)));
+        if !is_by_key && !request.caller.is_empty() {
+            return Err(caller_without_key().into());
+        }
+        let named = message_id(agent.as_ref(), request.message)?;
+        let id = match &agent {
+            Some(agent) if is_by_key && self.router.routes().has(Feature::KeysPerCaller) => {
+                own_id(named, agent, Some(&caller.user_of_key(&request.caller)?))
+            }
+            _ => named,
+        };
+        // A key that was first used before the cluster's upgrade has its shared id.
+        for id in std::iter::once(id).chain((named != id).then_some(named)) {
+            if let Some(found) = find(&self.router, agent.as_ref(), (id, request.ended_ms), until).await? {
+                return Ok(found);
+            }
         }
         // A send of an agent may still be in its sender's region.
         if let Some(agent) = &agent

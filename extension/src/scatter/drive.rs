@@ -7,10 +7,13 @@ use crate::{
     memory::{Account, Purpose, Reservation},
 };
 use afdg_proto::{
-    pb::v1::{ScatterResponse, ScatterResult, scatter_result},
+    pb::{
+        internal::ScatterStart,
+        v1::{ScatterResponse, ScatterResult, scatter_result},
+    },
     status::{of_call_error, of_grid_error},
 };
-use afdg_region_client::ScatterPage;
+use afdg_region_client::{AgentOutcome, ScatterPage};
 use afdg_router::Router;
 use afdg_types::{CallError, GridError, Reason};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -127,7 +130,7 @@ impl Drive {
             Some(Err(error)) => return Err(of_call_error(&error, agent_type)),
             Some(Ok(ScatterPage { outcomes, .. })) => {
                 let results =
-                    outcomes.into_iter().map(|(key, result)| result_of(&self.who, agent_type, &key, result));
+                    outcomes.into_iter().map(|outcome| result_of(&self.who, &self.plan.start, outcome));
                 let results: Vec<_> = results.collect();
                 let bytes = results.iter().map(Message::encoded_len).sum();
                 let held = self.account.reserve(Purpose::Unread, bytes).ok_or_else(unread)?;
@@ -163,19 +166,17 @@ impl Drive {
     }
 }
 
-fn result_of(
-    who: &Who,
-    agent_type: &str,
-    key: &str,
-    result: Result<bytes::Bytes, CallError>,
-) -> ScatterResult {
+fn result_of(who: &Who, start: &ScatterStart, outcome: AgentOutcome) -> ScatterResult {
+    let (AgentOutcome { key, message_id, result }, agent_type) = (outcome, &start.r#type);
+    let accepted = message_id.filter(|_| start.send && result.is_ok());
+    let message_id = accepted.map(|id| id.to_string()).unwrap_or_default();
     let result = match result {
         Ok(response) => scatter_result::Result::Response(response),
         Err(error) => {
             scatter_result::Result::Error(message_of(&who.screen(of_call_error(&error, agent_type))))
         }
     };
-    ScatterResult { agent: format!("{agent_type}/{key}"), result: Some(result) }
+    ScatterResult { agent: format!("{agent_type}/{key}"), result: Some(result), message_id }
 }
 
 fn stopping() -> Status {

@@ -125,9 +125,9 @@ impl Part {
     /// Removes outcomes that were passed on before, remembers the new ones, and advances the position.
     fn take(&mut self, mut page: ScatterPage) -> Result<ScatterPage, GridError> {
         let agent_type = &self.start.r#type;
-        for (key, result) in std::mem::take(&mut page.outcomes) {
-            if self.ahead.insert(place(agent_type, &key)?) {
-                page.outcomes.push((key, result));
+        for outcome in std::mem::take(&mut page.outcomes) {
+            if self.ahead.insert(place(agent_type, &outcome.key)?) {
+                page.outcomes.push(outcome);
             }
         }
         if !page.after.is_empty() {

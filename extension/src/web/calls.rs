@@ -33,6 +33,8 @@ struct Attach {
     idempotency_key: Option<String>,
     #[serde(alias = "message_id")]
     message_id: Option<String>,
+    #[serde(default)]
+    caller: String,
 }
 
 /// Passes a message to its agent. The response to a send is the message's id.
@@ -113,7 +115,7 @@ fn attach_request(
     json: &str,
 ) -> Result<AttachRequest, GridError> {
     const ADVICE: &str = "name the message by 'key' and 'idempotencyKey', or by 'key' and 'messageId'";
-    let Attach { key, idempotency_key, message_id } = serde_json::from_str(json)
+    let Attach { key, idempotency_key, message_id, caller } = serde_json::from_str(json)
         .map_err(|error| GridError::malformed("request", format!("{error}; {ADVICE}")))?;
     let (key_in_header, in_header) =
         (headers::key(exchange.headers)?, headers::idempotency_key(exchange.headers)?);
@@ -130,7 +132,7 @@ fn attach_request(
             key_field::agent(&method.agent_type, key_field::agree(key, other)?)?.as_str().to_owned()
         }
     };
-    Ok(AttachRequest { agent, message: Some(message), timeout_ms: 0, method: method.name.clone() })
+    Ok(AttachRequest { agent, message: Some(message), timeout_ms: 0, method: method.name.clone(), caller })
 }
 
 /// A message that has not ended is no failure of a server, so it gets the status 409 instead of 504.

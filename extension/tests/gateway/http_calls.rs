@@ -30,7 +30,8 @@ fn gzip(text: &str) -> Vec<u8> {
 }
 
 fn id_of(key: &str) -> MessageId {
-    MessageId::from_idempotency_key(&"shop.v1.Cart/ann".parse().unwrap(), key)
+    let agent = "shop.v1.Cart/ann".parse().unwrap();
+    afdg_router::own_id(MessageId::from_idempotency_key(&agent, key), &agent, None)
 }
 
 #[tokio::test]

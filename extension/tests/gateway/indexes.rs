@@ -108,7 +108,11 @@ async fn invalid_requests_reach_no_node() {
 async fn a_scatter_passes_its_conditions_on_and_resumes_only_with_the_same() {
     let grid = Grid::upgraded(Vec::new()).await;
     grid.node.scatter(|_| {
-        let outcome = internal::Outcome { request_id: 0, result: Some(outcome::Result::Response("".into())) };
+        let outcome = internal::Outcome {
+            request_id: 0,
+            result: Some(outcome::Result::Response("".into())),
+            ..Default::default()
+        };
         let outcomes = vec![ScatterOutcome { key: "acme-1".to_owned(), outcome: Some(outcome) }];
         vec![Ok(internal::ScatterResponse { outcomes, after: "acme-1".to_owned(), next_slot: 0 })]
     });

@@ -58,8 +58,11 @@ async fn the_largest_result_gets_through_every_way() {
 
     let agent = key.clone();
     grid.node.scatter(move |_| {
-        let outcome =
-            internal::Outcome { request_id: 0, result: Some(outcome::Result::Response(expected.clone())) };
+        let outcome = internal::Outcome {
+            request_id: 0,
+            result: Some(outcome::Result::Response(expected.clone())),
+            ..Default::default()
+        };
         let outcomes = vec![ScatterOutcome { key: agent.clone(), outcome: Some(outcome) }];
         vec![Ok(internal::ScatterResponse { outcomes, after: agent.clone(), next_slot: 0 })]
     });

@@ -31,7 +31,7 @@ async fn a_scatter_ends_with_its_permission() {
     let grid = grid().await;
     grid.node.scatter(|_| {
         let result = Some(outcome::Result::Response(vec![0; 256 * 1024].into()));
-        let outcome = Some(internal::Outcome { request_id: 0, result });
+        let outcome = Some(internal::Outcome { request_id: 0, result, ..Default::default() });
         let page = |number: usize| {
             let key = format!("{{t}}{number:03}");
             let outcomes = vec![ScatterOutcome { key: key.clone(), outcome: outcome.clone() }];

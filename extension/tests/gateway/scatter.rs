@@ -30,7 +30,7 @@ fn page(names: &[&str], after: &str) -> Result<internal::ScatterResponse, Status
             "poor" => to_wire(AgentError::refused("BALANCE_SHORT", "short").into(), 0),
             name => outcome::Result::Response(name.to_owned().into()),
         };
-        let outcome = internal::Outcome { request_id: 0, result: Some(result) };
+        let outcome = internal::Outcome { request_id: 0, result: Some(result), ..Default::default() };
         ScatterOutcome { key: key(name), outcome: Some(outcome) }
     });
     Ok(internal::ScatterResponse { outcomes: outcomes.collect(), after: key(after), next_slot: 0 })
@@ -174,7 +174,7 @@ async fn a_client_that_does_not_read_stops_the_work() {
         let large = |number: usize| {
             let key = number.to_string();
             let result = outcome::Result::Response(vec![0; 256 * 1024].into());
-            let outcome = internal::Outcome { request_id: 0, result: Some(result) };
+            let outcome = internal::Outcome { request_id: 0, result: Some(result), ..Default::default() };
             let outcomes = vec![ScatterOutcome { key: key.clone(), outcome: Some(outcome) }];
             Ok(internal::ScatterResponse { outcomes, after: key, next_slot: 0 })
         };

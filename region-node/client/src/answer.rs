@@ -4,7 +4,7 @@ use afdg_proto::{
     pb::internal::{Outcome, outcome},
     status::{agent_error_from_wire, grid_error_from_wire},
 };
-use afdg_types::{AgentError, GridError, NodeId};
+use afdg_types::{AgentError, CallError, GridError, MessageId, NodeId};
 use std::fmt;
 use tonic::codegen::Bytes;
 
@@ -23,6 +23,23 @@ pub enum Answer {
         /// The region's leader, if the node knows it.
         leader: Option<NodeId>,
     },
+    /// One of the other answers, for a message with an idempotency key.
+    Keyed {
+        /// The id under which the region knows the message.
+        id: MessageId,
+        answer: Box<Answer>,
+    },
+}
+
+impl Answer {
+    pub(crate) fn into_result(self) -> Result<Bytes, CallError> {
+        match self {
+            Self::Response(response) => Ok(response),
+            Self::AgentError(error) => Err(error.into()),
+            Self::GridError { error, .. } => Err(error.into()),
+            Self::Keyed { answer, .. } => answer.into_result(),
+        }
+    }
 }
 
 /// Why the node has not answered.
@@ -51,7 +68,7 @@ impl std::error::Error for ForwardError {}
 /// Converts an outcome from the wire. An outcome without a known result comes from a newer server and counts
 /// as lost.
 pub fn result_of(outcome: Outcome) -> ForwardResult {
-    match outcome.result {
+    let result = match outcome.result {
         Some(outcome::Result::Response(response)) => Ok(Answer::Response(response)),
         Some(outcome::Result::AgentError(error)) => Ok(Answer::AgentError(agent_error_from_wire(error))),
         Some(outcome::Result::GridError(error)) => {
@@ -59,5 +76,9 @@ pub fn result_of(outcome: Outcome) -> ForwardResult {
             Ok(Answer::GridError { error: grid_error_from_wire(error), leader })
         }
         None => Err(ForwardError::Lost("the node's outcome has no result that is known here".to_owned())),
+    };
+    match MessageId::from_bytes(&outcome.message_id) {
+        Ok(id) => result.map(|answer| Answer::Keyed { id, answer: Box::new(answer) }),
+        Err(_) => result,
     }
 }

@@ -22,4 +22,4 @@ mod traffic;
 pub use answer::{Answer, ForwardError, ForwardResult, result_of};
 pub use clients::{RegionClient, RegionClients};
 pub use in_flight::InFlight;
-pub use scatter::{ScatterPage, ScatterPages};
+pub use scatter::{AgentOutcome, ScatterPage, ScatterPages};

@@ -3,16 +3,12 @@
 //! Pages are requested one at a time and read as soon as they arrive. HTTP/2's flow control is not sufficient
 //! for this: an unread page would use up the connection's window, which all messages to that node share.
 
-use crate::{
-    ForwardError,
-    answer::{Answer, result_of},
-    link::NodeClient,
-};
+use crate::{ForwardError, answer::result_of, link::NodeClient};
 use afdg_proto::{
-    pb::internal::{ScatterRequest, ScatterResponse, ScatterStart},
+    pb::internal::{ScatterOutcome, ScatterRequest, ScatterResponse, ScatterStart},
     status::to_call_error,
 };
-use afdg_types::{CallError, GridError, Reason, SLOTS};
+use afdg_types::{CallError, GridError, MessageId, Reason, SLOTS};
 use futures::channel::mpsc;
 use std::time::Duration;
 use tonic::{Status, Streaming, codegen::Bytes};
@@ -33,11 +29,20 @@ pub struct ScatterPages {
 /// The outcomes of some agents.
 #[derive(Debug, Default)]
 pub struct ScatterPage {
-    pub outcomes: Vec<(String, Result<Bytes, CallError>)>,
+    pub outcomes: Vec<AgentOutcome>,
     /// Key of the last agent up to which all agents are done. Empty if there is none yet.
     pub after: String,
     /// The pages so far cover all requested slots below this one.
     pub next_slot: u16,
+}
+
+/// The outcome of one agent's message.
+#[derive(Debug)]
+pub struct AgentOutcome {
+    pub key: String,
+    /// `None` if the node has an earlier release.
+    pub message_id: Option<MessageId>,
+    pub result: Result<Bytes, CallError>,
 }
 
 impl ScatterPages {
@@ -79,17 +84,16 @@ impl ScatterPages {
 }
 
 fn page_of(response: ScatterResponse) -> ScatterPage {
-    let outcomes = response.outcomes.into_iter().map(|outcome| {
-        let result = match outcome.outcome.map(result_of) {
-            Some(Ok(Answer::Response(response))) => Ok(response),
-            Some(Ok(Answer::AgentError(error))) => Err(error.into()),
-            Some(Ok(Answer::GridError { error, .. })) => Err(error.into()),
+    let outcomes = response.outcomes.into_iter().map(|ScatterOutcome { key, outcome }| {
+        let message_id = outcome.as_ref().and_then(|outcome| MessageId::from_bytes(&outcome.message_id).ok());
+        let result = match outcome.map(result_of) {
+            Some(Ok(answer)) => answer.into_result(),
             // From a newer server: the outcome is unknown.
             Some(Err(ForwardError::Refused(error))) => Err(error.into()),
             Some(Err(error)) => Err(GridError::new(Reason::OutcomeUnknown, error.to_string()).into()),
             None => Err(GridError::new(Reason::OutcomeUnknown, "the outcome is empty").into()),
         };
-        (outcome.key, result)
+        AgentOutcome { key, message_id, result }
     });
     let next_slot = u16::try_from(response.next_slot).unwrap_or(SLOTS);
     ScatterPage { outcomes: outcomes.collect(), after: response.after, next_slot }

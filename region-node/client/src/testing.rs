@@ -153,7 +153,11 @@ impl RegionNode for Service {
                     .iter()
                     .filter_map(|message| {
                         let result = answering(message)?;
-                        Some(Outcome { request_id: message.request_id, result: Some(result) })
+                        Some(Outcome {
+                            request_id: message.request_id,
+                            result: Some(result),
+                            ..Default::default()
+                        })
                     })
                     .collect();
                 if !outcomes.is_empty() && sender.send(Ok(OutcomeFrame { outcomes })).await.is_err() {

@@ -175,10 +175,8 @@ impl<R> Callers<R> {
         now: Duration,
         effects: &mut Vec<Effect<R>>,
     ) -> Option<Attach<R>> {
-        let is_for = |known: &Known| {
-            known.slot == Slot::of(&attach.agent) && replies::is_for(known.digest, &attach.agent)
-        };
-        let message = self.messages.get_mut(&attach.message_id).filter(|message| is_for(&message.known));
+        let message = self.messages.get_mut(&attach.message_id);
+        let message = message.filter(|message| attach.is_for(message.known.slot, message.known.digest));
         let Some(message) = message else { return Some(attach) };
         match check_method(attach.message_id, message.known.digest, &attach.method) {
             Ok(()) => {

@@ -1,6 +1,6 @@
 //! Inputs: the events that the region's task reports to the leader.
 
-use crate::{lane::LaneKey, offers::Offer, overlay::TurnNumber, review::Reviewed};
+use crate::{key_ids::KeyIds, lane::LaneKey, offers::Offer, overlay::TurnNumber, review::Reviewed};
 use afdg_agent::host::{PromiseWait, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
@@ -13,14 +13,14 @@ use afdg_region_machine::{
         dead_letters::DeadLetter,
         inbox::AcceptedSend,
         recorded_turns::RecordedTurn,
-        replies::Reply,
+        replies::{self, Reply},
         schedules::{Progress, Schedule},
         steps::StepState,
     },
 };
 use afdg_types::{
-    AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, TraceContext,
-    TypeLimits,
+    AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, MessageIdKind, Origin, Probe,
+    Sending, Slot, TraceContext, TypeLimits,
     access::AccessRules,
     apps::Apps,
     definitions::Definitions,
@@ -209,6 +209,8 @@ pub struct Arrival<R> {
     pub agent: AgentRef,
     pub method: String,
     pub message_id: MessageId,
+    /// Present for a client's message with an idempotency key. `message_id` is the one that a new message gets.
+    pub key_ids: Option<KeyIds<R>>,
     pub request: Bytes,
     /// See [`afdg_region_machine::table::replies::digest_of`].
     pub digest: u128,
@@ -233,7 +235,10 @@ impl<R> Arrival<R> {
     /// requests as they were encoded, not of their canonical form.
     pub(crate) fn repeats(&self, known: u128) -> bool {
         known == self.digest
-            || known == afdg_region_machine::table::replies::digest(&self.agent, &self.method, &self.request)
+            // Only one of two attempts has an identity if the cluster was upgraded between them.
+            || self.message_id.kind() == MessageIdKind::Router
+                && replies::has_identity(known) != replies::has_identity(self.digest)
+            || known == replies::digest(&self.agent, &self.method, &self.request)
     }
 }
 
@@ -253,7 +258,22 @@ pub struct Attach<R> {
     /// Empty if the caller accepts a message of any method.
     pub method: String,
     pub message_id: MessageId,
+    /// Present if the message is named by its idempotency key.
+    pub key_ids: Option<KeyIds<R>>,
+    /// If present, a message with another [identity](replies::digest_with_identity) counts as unknown.
+    pub identity_hash: Option<u128>,
     pub caller: Caller<R>,
+}
+
+impl<R> Attach<R> {
+    /// Returns `true` if the caller means the message with this slot and digest.
+    pub(crate) fn is_for(&self, slot: Slot, digest: u128) -> bool {
+        let is_own =
+            |hash| !replies::has_identity(digest) || replies::digest_with_identity(digest, hash) == digest;
+        slot == Slot::of(&self.agent)
+            && replies::is_for(digest, &self.agent)
+            && self.identity_hash.is_none_or(is_own)
+    }
 }
 
 /// The result of a turn, with measurements of its run.
@@ -355,7 +375,8 @@ pub enum RowsRead {
         reply: Option<Reply>,
         /// The reply's agent has been deleted since.
         is_erased: bool,
-        is_previous_known: bool,
+        /// The reply to the other id of the lookup, as a client may see it.
+        previous: Option<Box<Reply>>,
     },
     /// Those of the requested sends that are still in the inbox.
     DueSends(Vec<(AgentRef, AcceptedSend)>),

@@ -12,6 +12,7 @@
 //! | `admission` | the checks that a new message has to pass |
 //! | `load`, `pace` | messages in flight and running turns, per agent type |
 //! | `lookups` | messages whose ids are being looked up |
+//! | `key_ids` | the choice between the two ids of an idempotency key |
 //! | `callers` | who waits for which message |
 //! | `agents` | queues, running turns, uncommitted rows |
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
@@ -42,6 +43,7 @@ mod history;
 mod holdings;
 mod inbox;
 mod input;
+mod key_ids;
 mod lane;
 mod leadership;
 mod load;
@@ -75,6 +77,7 @@ pub use input::{
     Arrival, Attach, CallSummary, CalledParts, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
     OperatorCommand, RowsRead, RunFailure, Signal, Ticket, TurnEnd, TurnNotes, WaitingCall,
 };
+pub use key_ids::KeyIds;
 pub use lane::LaneKey;
 pub use leadership::{
     ActiveTurn, Activity, AgentState, Backlog, BlockedAgent, CYCLE_BROKEN, Leadership, LiveMessage,

@@ -19,7 +19,7 @@ pub(crate) struct Lookups<R> {
 #[derive(Debug)]
 pub(crate) struct Lookup<R> {
     pub requests: Vec<Request<R>>,
-    /// Another id that is looked up too.
+    /// Another id that is looked up too: that of the send before, or the shared id of an idempotency key.
     pub previous: Option<MessageId>,
 }
 

@@ -33,12 +33,11 @@ impl ReadRows {
     pub fn read(self, rows: &dyn Rows) -> Result<RowsRead, RowsError> {
         Ok(match self {
             Self::Message { message_id, previous } => {
-                let is_known = |id: MessageId| Ok::<_, RowsError>(replies::get(rows, id)?.is_some());
-                let is_previous_known = previous.map(is_known).transpose()?.unwrap_or(true);
+                let previous = previous.map(|id| deletions::visible_reply(rows, id)).transpose()?.flatten();
                 let reply = replies::get(rows, message_id)?;
                 let erasing = reply.as_ref().map(|reply| deletions::erasing(rows, message_id, reply));
                 let is_erased = erasing.transpose()?.flatten().is_some();
-                RowsRead::Message { message_id, reply, is_erased, is_previous_known }
+                RowsRead::Message { message_id, reply, is_erased, previous: previous.map(Box::new) }
             }
             Self::DueSends(ids) => {
                 let mut sends = Vec::with_capacity(ids.len());

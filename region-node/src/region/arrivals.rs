@@ -212,6 +212,7 @@ mod tests {
                 agent: AgentRef::new(agent_type, &number.to_string()).unwrap(),
                 method: "Add".to_owned(),
                 message_id: MessageId::from_router(1, u128::from(number)),
+                key_ids: None,
                 request: Default::default(),
                 digest: 0,
                 chain: Vec::new(),

@@ -29,6 +29,7 @@ mod effects;
 mod event;
 mod handle;
 pub mod handover;
+mod identified;
 mod node_context;
 mod offer;
 mod owner;
@@ -44,6 +45,7 @@ mod verdicts;
 
 pub use event::Hold;
 pub use handle::{HoldGuard, RegionHandle, not_leader};
+pub use identified::Identified;
 pub use node_context::NodeContext;
 pub use owner::start;
 pub use reply_to::{Outgoing, ReplyTo};

@@ -6,7 +6,7 @@ use afdg_proto::{
     status,
 };
 use afdg_runtime::Span;
-use afdg_types::{CallError, GridError, NodeId};
+use afdg_types::{CallError, GridError, MessageId, NodeId};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::{
@@ -30,6 +30,8 @@ pub struct ReplyTo {
     outcomes: mpsc::UnboundedSender<Outgoing>,
     permit: OwnedSemaphorePermit,
     observed: Option<Observed>,
+    /// Present for a message with an idempotency key.
+    message_id: Option<MessageId>,
 }
 
 /// The metrics and the span that a reply completes.
@@ -46,12 +48,17 @@ impl ReplyTo {
         outcomes: mpsc::UnboundedSender<Outgoing>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        Self { request_id, outcomes, permit, observed: None }
+        Self { request_id, outcomes, permit, observed: None, message_id: None }
     }
 
     /// Lets the reply end `span`, and record the time since `arrived` in `hops`.
     pub fn observed(self, hops: &Arc<Hops>, arrived: Instant, span: Span) -> Self {
         Self { observed: Some(Observed { hops: Arc::clone(hops), arrived, span }), ..self }
+    }
+
+    /// Lets the reply name the id under which the region knows its message.
+    pub fn set_message_id(&mut self, id: MessageId) {
+        self.message_id = Some(id);
     }
 
     /// Sends the reply. An error of the grid also names the region's leader, if it is another node.
@@ -64,7 +71,8 @@ impl ReplyTo {
             Ok(response) => outcome::Result::Response(response),
             Err(error) => status::to_wire(error, leader.map_or(0, |leader| leader.0)),
         };
-        let outcome = Outcome { request_id: self.request_id, result: Some(result) };
+        let message_id = self.message_id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default();
+        let outcome = Outcome { request_id: self.request_id, result: Some(result), message_id };
         let _ = self.outcomes.send(Outgoing { outcome, permit: self.permit });
     }
 

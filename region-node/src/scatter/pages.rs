@@ -3,7 +3,7 @@
 use super::walk::{Found, Selection};
 use crate::{
     queries::search,
-    region::{NodeContext, Outgoing, RegionHandle, ReplyTo, not_leader},
+    region::{Identified, NodeContext, Outgoing, RegionHandle, ReplyTo, not_leader},
     store::{owned::Owned, unreadable},
 };
 use afdg_conditions::Condition;
@@ -362,12 +362,16 @@ impl Pages {
         let router = &self.node_context.router;
         let digest = router.request_digest(called.agent.agent_type(), &calls.method, &request);
         let reply_to = ReplyTo::new(number, self.outcome_sender.clone(), permit);
-        let reply_to = reply_to.observed(&self.node_context.hops, Instant::now(), Default::default());
+        let mut reply_to = reply_to.observed(&self.node_context.hops, Instant::now(), Default::default());
+        let shared = MessageId::from_idempotency_key(&called.agent, &calls.idempotency_key);
+        let Identified { message_id, key_ids, .. } =
+            Identified::new(router, &called.agent, shared, &calls.origin, &mut reply_to);
         let deadline = Some(self.handle.elapsed_at(calls.deadline));
         self.handle.send(Input::Message(Box::new(Arrival {
             agent: called.agent.clone(),
             method: calls.method.clone(),
-            message_id: MessageId::from_idempotency_key(&called.agent, &calls.idempotency_key),
+            message_id,
+            key_ids,
             request,
             digest: replies::digest_of(&called.agent, &calls.method, digest),
             chain: Vec::new(),
@@ -443,7 +447,8 @@ impl Pages {
             self.window_start += 1;
             done.agent.key().clone_into(&mut self.done_up_to);
         }
-        Some(ScatterOutcome { key, outcome: Some(Outcome { request_id: 0, result: Some(result) }) })
+        let outcome = Outcome { request_id: 0, result: Some(result), message_id: outcome.message_id };
+        Some(ScatterOutcome { key, outcome: Some(outcome) })
     }
 }
 

@@ -129,7 +129,8 @@ fn make_send(client: &Client, call: CallRequest, delay: Duration) -> BoxFuture<'
 
 fn make_attach(client: &Client, call: CallRequest) -> BoxFuture<'_, Result<Bytes, Failure>> {
     let message = Some(attach_request::Message::IdempotencyKey(call.idempotency_key));
-    let request = AttachRequest { agent: call.agent, method: call.method, message, timeout_ms: 0 };
+    let request =
+        AttachRequest { agent: call.agent, method: call.method, message, ..AttachRequest::default() };
     let send = |channel, request| async { grid(channel).attach(request).await };
     Box::pin(async move { Ok(client.request(request, send).await?.response) })
 }

@@ -66,7 +66,7 @@ async fn what_is_wrong_with_a_request_to_attach_is_said() -> Result<()> {
             agent: to.to_owned(),
             message: message.clone(),
             timeout_ms: 5_000,
-            method: String::new(),
+            ..Default::default()
         };
         let refused: Status = mail.service().attach(request).await.unwrap_err();
         let shown: String = to.chars().take(40).collect();
@@ -88,7 +88,13 @@ async fn a_message_is_not_awaited_as_one_of_another_method() -> Result<()> {
             let attach = async |method: &str| {
                 let message = Some(Message::MessageId(id.clone()));
                 let method = method.to_owned();
-                let request = AttachRequest { agent: to.clone(), message, timeout_ms: 2_000, method };
+                let request = AttachRequest {
+                    agent: to.clone(),
+                    message,
+                    timeout_ms: 2_000,
+                    method,
+                    ..Default::default()
+                };
                 mail.service().attach(request).await
             };
             let refused = attach("Spread").await.unwrap_err();

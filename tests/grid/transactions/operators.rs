@@ -87,7 +87,7 @@ async fn a_caller_and_the_timeline_name_the_holder_that_a_transaction_has_met() 
     };
     tokio::join!(grid.run(&older), meet).1?;
     let message = Some(Message::IdempotencyKey("patient".to_owned()));
-    let request = DescribeMessageRequest { agent: younger.agent(), message, ended_ms: 0 };
+    let request = DescribeMessageRequest { agent: younger.agent(), message, ..Default::default() };
     let events =
         MessagesClient::new(grid.client.channel()).describe_message(request).await?.into_inner().events;
     let shown: Vec<_> = events.iter().map(|event| (&*event.kind, &*event.reason)).collect();

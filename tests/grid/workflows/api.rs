@@ -115,7 +115,8 @@ impl Api {
     }
 
     pub async fn describe_named(&self, agent: &str, named: Named) -> Result<Description, Status> {
-        let request = DescribeMessageRequest { agent: agent.to_owned(), message: Some(named), ended_ms: 0 };
+        let request =
+            DescribeMessageRequest { agent: agent.to_owned(), message: Some(named), ..Default::default() };
         self.ask("/afdg.admin.v1.Messages/DescribeMessage", request).await
     }
 

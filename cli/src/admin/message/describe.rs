@@ -36,6 +36,9 @@ pub struct DescribeArgs {
     /// Idempotency key of the message, instead of its id
     #[arg(long, value_name = "KEY", requires = "agent")]
     idempotency_key: Option<String>,
+    /// Identity that has used the key, such as jwt:ann [default: your own]
+    #[arg(long, value_name = "IDENTITY", requires = "idempotency_key")]
+    caller: Option<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
     #[command(flatten)]
@@ -49,7 +52,9 @@ pub async fn run(args: DescribeArgs, output: &mut Output) -> anyhow::Result<u8> 
         None => Message::MessageId(id_field(&args.id.unwrap_or_default())?),
     };
     let client = Client::connect(&args.endpoint).await?;
-    let found = fetch(&client, DescribeMessageRequest { agent, message: Some(message), ended_ms: 0 }).await?;
+    let caller = args.caller.unwrap_or_default();
+    let found =
+        fetch(&client, DescribeMessageRequest { agent, message: Some(message), ended_ms: 0, caller }).await?;
     let types = fetch_types(&client).await?;
     match args.output.output {
         Format::Json => output.json(&as_json(&found, &types))?,

@@ -122,7 +122,8 @@ async fn print_full(
     for (position, message) in messages.into_iter().enumerate() {
         let MessageSummary { agent, message_id, since_ms: ended_ms, .. } = message;
         let message = Some(Message::MessageId(message_id));
-        let found = fetch(client, DescribeMessageRequest { agent, message, ended_ms }).await?;
+        let found =
+            fetch(client, DescribeMessageRequest { agent, message, ended_ms, ..Default::default() }).await?;
         match format {
             Format::Json => output.json_line(&describe::as_json(&found, &types))?,
             Format::Table => {

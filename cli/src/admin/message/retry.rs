@@ -43,7 +43,7 @@ pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
     let message = Some(Message::MessageId(message_id.clone()));
-    let found = fetch(&client, DescribeMessageRequest { agent, message, ended_ms: 0 }).await?;
+    let found = fetch(&client, DescribeMessageRequest { agent, message, ..Default::default() }).await?;
     let message = found.message.unwrap_or_default();
     if let Some(refusal) = refusal(message.state(), &found.letter) {
         return usage(refusal);

@@ -172,6 +172,7 @@ pub(super) fn own_schemas() -> Map<String, Value> {
             "key": text(AGENT_KEY_BYTES_MAX),
             "idempotencyKey": text(IDEMPOTENCY_KEY_BYTES_MAX),
             "messageId": string,
+            "caller": string,
         },
         "oneOf": [{ "required": ["key", "idempotencyKey"] }, { "required": ["messageId"] }],
     });

@@ -15,7 +15,7 @@ use crate::grpc::{headers, key_field};
 use afdg_proto::status::to_call_error;
 use afdg_router::OutgoingMessage;
 use afdg_types::{
-    AgentRef, CallError, Control, GridError, MessageId, Purpose, Reason, Retry, Sending,
+    AgentRef, CallError, Control, GridError, MessageId, Origin, Purpose, Reason, Retry, Sending,
     http::{HAS_OVERTAKEN, WOULD_CHANGE, route_of},
 };
 use bytes::{Buf, Bytes};
@@ -50,7 +50,7 @@ pub(super) async fn respond(
 
     let (trial, trial_id) = (route_of(&method.name), caller.router.new_message_id());
     let trial = OutgoingMessage::call(agent.clone(), trial, request.clone(), trial_id, *deadline);
-    let mut tried = caller.deliver(trial).await?;
+    let (mut tried, _) = caller.deliver(trial).await?;
     let has_overtaken = tried.starts_with(HAS_OVERTAKEN);
     tried.advance(if has_overtaken { HAS_OVERTAKEN.len() } else { 0 });
     if tried != WOULD_CHANGE {
@@ -73,7 +73,11 @@ pub(super) async fn respond(
             Err(status) if reason_of(&status) == Some(Reason::IdReused) => true,
             sent => sent.map(|_| false)?,
         };
-    match result_of(exchange, agent, id, (arrived + route.wait).max(Instant::now() + route.wait / 10)).await {
+    let until = (arrived + route.wait).max(Instant::now() + route.wait / 10);
+    let origin = Origin::new(caller.who.identity(), [].into())?;
+    let attach = OutgoingMessage { origin, ..OutgoingMessage::control(agent, id, until, Control::Attach) };
+    let mut id = caller.router.expected_id(&attach);
+    match result_of(exchange, attach, &mut id).await {
         // After an error, the sender would repeat the request until its id has expired.
         Some(Err(status)) if reason_of(&status) == Some(Reason::ReplyErased) => Ok(response::accepted(id)),
         Some(result) => response::of_handler(exchange, result?, id),
@@ -89,17 +93,16 @@ fn agent_of(name: RawName<'_>) -> Result<AgentRef, GridError> {
     key_field::agent(name.of.agent_type, &key.ok_or_else(|| malformed().with("field", "key"))?)
 }
 
-/// Waits for the result of a message. Returns `None` if it has none by `until`.
+/// Waits for the result of a message, and updates its `id`. Returns `None` if it has no result by the deadline.
 async fn result_of(
     exchange: &Exchange<'_>,
-    agent: AgentRef,
-    id: MessageId,
-    until: Instant,
+    attach: OutgoingMessage,
+    id: &mut MessageId,
 ) -> Option<Result<Bytes, Status>> {
-    let agent_type = agent.agent_type().to_owned();
-    match exchange.caller.router.call(OutgoingMessage::control(agent, id, until, Control::Attach)).await {
+    let agent_type = attach.agent.agent_type().to_owned();
+    match exchange.caller.router.call_and_identify(attach, Some(id)).await {
         Err(CallError::Grid(error)) if error.retry() != Retry::Never => None,
-        result => Some(result.map_err(|error| crate::caller::failure_of(&error, &agent_type, id))),
+        result => Some(result.map_err(|error| crate::caller::failure_of(&error, &agent_type, *id))),
     }
 }
 

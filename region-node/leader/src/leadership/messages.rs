@@ -6,6 +6,7 @@ use crate::{
     effect::Effect,
     entries::Then,
     input::Arrival,
+    key_ids::Recorded,
     lookups::{Lookup, Request},
     message::Message,
     pace::Hop,
@@ -53,15 +54,20 @@ impl<R> Leadership<R> {
     pub(super) fn look_up(&mut self, arrival: Box<Arrival<R>>, kind: MessageKind) {
         let Some(arrival) = self.join(arrival) else { return };
         let previous = arrival.send.as_ref().and_then(|send| send.after);
-        let previous = previous.filter(|previous| !self.callers.contains(*previous));
-        let id = arrival.message_id;
+        let (id, previous) = match &arrival.key_ids {
+            Some(ids) => (ids.own, Some(ids.shared)),
+            None => (arrival.message_id, previous.filter(|previous| !self.callers.contains(*previous))),
+        };
         if let Some(read) = self.lookups.add(id, previous, Request::Message(arrival, kind)) {
             self.effects.push(Effect::ReadRows(read));
         }
     }
 
     /// Lets a repeated message wait for the original. Returns the message if its id is not in flight.
-    fn join(&mut self, arrival: Box<Arrival<R>>) -> Option<Box<Arrival<R>>> {
+    fn join(&mut self, mut arrival: Box<Arrival<R>>) -> Option<Box<Arrival<R>>> {
+        if let Some(ids) = &arrival.key_ids {
+            ids.follow_in_flight(&self.callers, &mut arrival.message_id, &mut arrival.caller);
+        }
         if !self.callers.contains(arrival.message_id) {
             return self.promise_checks.hold(arrival);
         }
@@ -71,35 +77,46 @@ impl<R> Leadership<R> {
     }
 
     /// The recorded reply to a message is known, if there is one.
-    pub(super) fn message_looked_up(
-        &mut self,
-        id: MessageId,
-        reply: Option<Reply>,
-        is_erased: bool,
-        is_previous_known: bool,
-    ) {
+    pub(super) fn message_looked_up(&mut self, id: MessageId, stored: Recorded<'_>, is_erased: bool) {
         let Some(Lookup { requests, previous }) = self.lookups.take(id) else { return };
-        let erased = reply.as_ref().filter(|_| is_erased).map(Reply::erased);
-        let visible = erased.as_ref().or(reply.as_ref());
+        let erased = stored.reply.filter(|_| is_erased).map(Reply::erased);
+        let recorded = Recorded { reply: erased.as_ref().or(stored.reply), ..stored };
         // Only the grid repeats the other ids: for a caller that still waits, or for a turn that must take the same course.
-        let repeated = if id.kind() == MessageIdKind::Keyed { visible } else { reply.as_ref() };
+        let repeated = if id.kind() == MessageIdKind::Keyed { recorded } else { stored };
         for request in requests {
             match request {
-                Request::Message(arrival, kind) => {
+                Request::Message(mut arrival, kind) => {
                     let after = arrival.send.as_ref().and_then(|send| send.after);
-                    let is_accepted = after.is_none_or(|after| self.callers.contains(after));
-                    if !is_accepted && after != previous && reply.is_none() {
+                    let after = after.filter(|after| !self.callers.contains(*after));
+                    let needed = arrival.key_ids.as_ref().map(|ids| ids.shared).or(after);
+                    if needed.is_some() && needed != previous && recorded.reply.is_none() {
                         // The lookup was started for another request.
                         self.look_up(arrival, kind);
                         continue;
                     }
-                    self.admit(arrival, kind, repeated, is_accepted || is_previous_known);
+                    let reply = match &arrival.key_ids {
+                        Some(ids) => {
+                            ids.follow_recorded(repeated, &mut arrival.message_id, &mut arrival.caller)
+                        }
+                        None => repeated.reply,
+                    };
+                    self.admit(arrival, kind, reply, after.is_none() || recorded.previous.is_some());
                 }
-                Request::Attach { attach, is_confirmed } => {
-                    self.attach_looked_up(attach, visible, is_confirmed)
+                Request::Attach { mut attach, is_confirmed } => {
+                    let reply = match &attach.key_ids {
+                        Some(ids) if Some(ids.shared) != previous => {
+                            self.look_up_attached(attach, is_confirmed);
+                            continue;
+                        }
+                        Some(ids) => {
+                            ids.follow_recorded(recorded, &mut attach.message_id, &mut attach.caller)
+                        }
+                        None => recorded.reply,
+                    };
+                    self.attach_looked_up(attach, reply, is_confirmed)
                 }
                 Request::Find { ticket, method, caller } => {
-                    self.find_looked_up(ticket, id, &method, caller, visible);
+                    self.find_looked_up(ticket, id, &method, caller, recorded.reply);
                 }
             }
         }

@@ -81,6 +81,7 @@ use crate::{
         unfinished::{Deleted, UnfinishedSend},
     },
     input::{Arrival, Cluster, Condition, Input, RowsRead},
+    key_ids::Recorded,
     lane::LaneKey,
     load::{Load, NodeLoad},
     lookups::{Lookups, Request},
@@ -379,8 +380,9 @@ impl<R> Leadership<R> {
 
     fn rows_read(&mut self, rows: RowsRead) {
         match rows {
-            RowsRead::Message { message_id, reply, is_erased, is_previous_known } => {
-                self.message_looked_up(message_id, reply, is_erased, is_previous_known);
+            RowsRead::Message { message_id, reply, is_erased, previous } => {
+                let stored = Recorded { reply: reply.as_ref(), previous: previous.as_deref() };
+                self.message_looked_up(message_id, stored, is_erased);
             }
             RowsRead::DueSends(sends) => self.due_sends_read(sends),
             RowsRead::ParkedSends(sends) => self.parked_sends_read(sends),

@@ -20,10 +20,10 @@ use afdg_agent::host::Turn;
 use afdg_region_machine::{
     Op,
     op::{CollectGarbage, ForgetIds},
-    table::replies::{self, Reply, TurnReply},
+    table::replies::{Reply, TurnReply},
 };
 use afdg_types::{
-    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Seed, Slot, TypeLimit, TypeLimits,
+    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Seed, TypeLimit, TypeLimits,
     http::is_route,
     limits,
     planted::{Bug, planted},
@@ -139,6 +139,7 @@ impl<R> Leadership<R> {
             // The turn's reply is recorded, and must not answer a later read with the same idempotency key.
             if call.message_id.kind() == MessageIdKind::Keyed {
                 call.message_id = self.new_message_id();
+                call.key_ids = None;
             }
             self.load.add(call.agent.agent_type(), call.request.len());
             self.look_up(call, MessageKind::Handler);
@@ -155,23 +156,28 @@ impl<R> Leadership<R> {
         }
     }
 
-    fn look_up_attached(&mut self, attach: Attach<R>, is_confirmed: bool) {
-        let attached = self.callers.attach(attach, self.now.elapsed(), &mut self.effects);
-        let Some(attach) = attached else { return };
-        let id = attach.message_id;
-        if let Some(read) = self.lookups.add(id, None, Request::Attach { attach, is_confirmed }) {
+    pub(super) fn look_up_attached(&mut self, attach: Attach<R>, is_confirmed: bool) {
+        let Some(attach) = self.attach_in_flight(attach) else { return };
+        let (id, shared) =
+            attach.key_ids.as_ref().map_or((attach.message_id, None), |ids| (ids.own, Some(ids.shared)));
+        if let Some(read) = self.lookups.add(id, shared, Request::Attach { attach, is_confirmed }) {
             self.effects.push(Effect::ReadRows(read));
         }
     }
 
+    /// Returns the request if its message is not in flight.
+    fn attach_in_flight(&mut self, mut attach: Attach<R>) -> Option<Attach<R>> {
+        if let Some(ids) = &attach.key_ids {
+            ids.follow_in_flight(&self.callers, &mut attach.message_id, &mut attach.caller);
+        }
+        self.callers.attach(attach, self.now.elapsed(), &mut self.effects)
+    }
+
     /// The recorded reply to the message is known, if there is one.
     pub(super) fn attach_looked_up(&mut self, attach: Attach<R>, reply: Option<&Reply>, is_confirmed: bool) {
-        let attached = self.callers.attach(attach, self.now.elapsed(), &mut self.effects);
-        let Some(attach) = attached else { return };
+        let Some(attach) = self.attach_in_flight(attach) else { return };
         let Attach { agent, method, message_id: id, .. } = &attach;
-        if let Some(reply) =
-            reply.filter(|reply| reply.slot == Slot::of(agent) && replies::is_for(reply.digest, agent))
-        {
+        if let Some(reply) = reply.filter(|reply| attach.is_for(reply.slot, reply.digest)) {
             let result = match check_method(*id, reply.digest, method) {
                 Ok(()) => {
                     self.extend_expiry(*id, reply);

@@ -257,7 +257,14 @@ impl Region {
             ["send", key, id, client, rest @ ..] => self.send(key, id, client, rest),
             ["attach", key, id, client] => {
                 let (agent, message_id, caller) = (agent(key), self.id(id), self.caller(client, None));
-                self.handle(Input::Attach(Attach { agent, method: String::new(), message_id, caller }));
+                self.handle(Input::Attach(Attach {
+                    agent,
+                    method: String::new(),
+                    message_id,
+                    key_ids: None,
+                    identity_hash: None,
+                    caller,
+                }));
             }
             ["cancel", key, id, client] => {
                 let (agent, message_id, cancel) = (agent(key), self.id(id), Cancel::Caller(number(client)));
@@ -459,6 +466,7 @@ impl Region {
             agent,
             method,
             message_id: self.id(id),
+            key_ids: None,
             request,
             chain: Vec::new(),
             reentries: Vec::new(),

@@ -32,6 +32,8 @@ pub const EFFECTS_REMAIN: &str = "the effects of its calls and actions remain";
 const ERASED: &str = "the reply was erased when the agent was deleted";
 /// The first key of the replies.
 pub(super) const START: &[u8] = &[ROUTER_REPLIES];
+/// See [`digest_with_identity`].
+const IDENTITY_MARK: u128 = 0xff_ffff << 40;
 
 /// The final result of a turn, which is recorded so that a repeated message gets the same reply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -153,6 +155,17 @@ pub fn digest(agent: &AgentRef, method: &str, request: &[u8]) -> u128 {
 pub fn digest_of(agent: &AgentRef, method: &str, request: RequestDigest) -> u128 {
     let top = |text: &str| u128::from(xxh3_64(text.as_bytes()) >> 32);
     top(agent.as_str()) << 96 | top(method) << 64 | u128::from(request.0)
+}
+
+/// Returns the digest of a client's message without an idempotency key. Its id is never used with another request, so a
+/// mark and 40 bits of a hash of the client's identity replace the request's digest.
+pub fn digest_with_identity(digest: u128, identity_hash: u128) -> u128 {
+    digest >> 64 << 64 | IDENTITY_MARK | identity_hash >> 88
+}
+
+/// Returns `true` for a [`digest_with_identity`].
+pub fn has_identity(digest: u128) -> bool {
+    digest & IDENTITY_MARK == IDENTITY_MARK
 }
 
 /// Returns the parts in which two requests differ, by their [`digest_of`]: `agent`, `method` or `request`.

@@ -2,7 +2,7 @@
 
 use super::not_here;
 use crate::{
-    region::{NodeContext, Outgoing, RegionHandle, ReplyTo, regions::Regions},
+    region::{Identified, NodeContext, Outgoing, RegionHandle, ReplyTo, regions::Regions},
     watches::{self, Watch},
 };
 use afdg_proto::{
@@ -71,7 +71,7 @@ fn admit(
     here: &NodeContext,
     handle: &RegionHandle,
     message: Forwarded,
-    reply_to: ReplyTo,
+    mut reply_to: ReplyTo,
 ) {
     let agent = match AgentRef::new(&message.r#type, &message.key) {
         Ok(agent) => agent,
@@ -115,7 +115,10 @@ fn admit(
         Purpose::Send(sending) => (Some(sending), None, None),
         Purpose::Join(attempt) => (None, None, Some(attempt)),
         Purpose::Control(Control::Attach) => {
-            let attach = Attach { agent, method: message.method, message_id, caller: caller(reply_to) };
+            let Identified { message_id, key_ids, identity_hash } =
+                Identified::new(&here.router, &agent, message_id, &origin, &mut reply_to);
+            let (method, caller) = (message.method, caller(reply_to));
+            let attach = Attach { agent, method, message_id, key_ids, identity_hash, caller };
             return handle.send(Input::Attach(attach));
         }
         Purpose::Control(Control::Probe(probe)) => return signal(agent, Signal::Probe(probe), reply_to),
@@ -131,13 +134,16 @@ fn admit(
     };
     // Computed here, on the connection's task, because hashing a large request takes long.
     let request = message.request_digest.map_or_else(|| RequestDigest::of(&message.request), RequestDigest);
-    let digest = replies::digest_of(&agent, &message.method, request);
+    let identified = Identified::new(&here.router, &agent, message_id, &origin, &mut reply_to);
+    let digest = identified.digest(replies::digest_of(&agent, &message.method, request));
+    let Identified { message_id, key_ids, .. } = identified;
     let span = here.world.tracer.start(Hop::Region, &origin, &agent, &message.method);
     let span = span.with_message_id(message_id).with("afdg.region", || message.region as i64);
     handle.send(Input::Message(Box::new(Arrival {
         agent,
         method: message.method,
         message_id,
+        key_ids,
         request: message.request,
         digest,
         chain,

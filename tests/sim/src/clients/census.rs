@@ -151,7 +151,7 @@ impl Census {
                 },
                 Err(_) => return Ok(End::Interrupted),
             };
-            for ScatterResult { agent, result } in page.results {
+            for ScatterResult { agent, result, .. } in page.results {
                 board.events.note("client", format_args!("the scatter of round {round} reaches {agent}"));
                 if let Some(scatter_result::Result::Response(response)) = result {
                     self.acknowledge(&agent, round, Received::decode(response)?)?;

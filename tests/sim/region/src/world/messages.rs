@@ -97,6 +97,7 @@ impl World {
             agent: message.agent,
             method: message.method.to_owned(),
             message_id: message.id,
+            key_ids: None,
             request: message.request,
             digest,
             chain: message.chain,
@@ -115,7 +116,14 @@ impl World {
         let Some((agent, message_id)) = self.awaited.pop() else { return };
         let reply_to = ReplyTo::Schedule { epoch: self.epoch, agent: agent.clone(), id: message_id };
         let caller = Caller { reply_to, deadline: None, number: 0 };
-        self.handle(Input::Attach(Attach { agent, method: String::new(), message_id, caller }));
+        self.handle(Input::Attach(Attach {
+            agent,
+            method: String::new(),
+            message_id,
+            key_ids: None,
+            identity_hash: None,
+            caller,
+        }));
     }
 
     pub(super) fn deliver_signal(&mut self) {
