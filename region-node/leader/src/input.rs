@@ -375,7 +375,7 @@ pub enum RowsRead {
         reply: Option<Reply>,
         /// The reply's agent has been deleted since.
         is_erased: bool,
-        /// The reply to the other id of the lookup, as a client may see it.
+        /// The reply to the other id of the lookup. That of an idempotency key is as a client may see it.
         previous: Option<Box<Reply>>,
     },
     /// Those of the requested sends that are still in the inbox.

@@ -33,7 +33,11 @@ impl ReadRows {
     pub fn read(self, rows: &dyn Rows) -> Result<RowsRead, RowsError> {
         Ok(match self {
             Self::Message { message_id, previous } => {
-                let previous = previous.map(|id| deletions::visible_reply(rows, id)).transpose()?.flatten();
+                let previous = match previous {
+                    Some(id) if id.kind() == MessageIdKind::Keyed => deletions::visible_reply(rows, id)?,
+                    Some(id) => replies::get(rows, id)?,
+                    None => None,
+                };
                 let reply = replies::get(rows, message_id)?;
                 let erasing = reply.as_ref().map(|reply| deletions::erasing(rows, message_id, reply));
                 let is_erased = erasing.transpose()?.flatten().is_some();

@@ -47,8 +47,8 @@ SECTIONS = [
         + of(
             LIMITS,
             "AGENT_TYPE_BYTES_MAX AGENT_KEY_BYTES_MAX METHOD_BYTES_MAX IDEMPOTENCY_KEY_BYTES_MAX "
-            "IDENTITY_BYTES_MAX METADATA_ENTRIES_MAX METADATA_BYTES_MAX CALL_TIMEOUT_MS_DEFAULT "
-            "CALL_TIMEOUT_MS_MAX STALENESS_MS_MAX",
+            "IDENTITY_BYTES_MAX METADATA_ENTRIES_MAX METADATA_BYTES_MAX CLAIMS_BYTES_MAX "
+            "CALL_TIMEOUT_MS_DEFAULT CALL_TIMEOUT_MS_MAX STALENESS_MS_MAX",
             ROUTER_ID_KEPT_MS="Time for which the result of a message without an idempotency key is kept. "
             "Default of the [cluster setting](settings.md#cluster-settings) `router_ids_kept_s`.",
             LASTING_ID_KEPT_MS="Time for which idempotency keys and the ids of messages between agents are "
@@ -346,10 +346,10 @@ SECTIONS = [
             RULE_TEXT_BYTES_MAX="",
             METHODS_MAX="",
         )
-        + of(CATALOG, "AUDIT_RECORDS_MAX ACTOR_BYTES_MAX REASON_BYTES_MAX")
+        + of(CATALOG, "AUDIT_DAYS_MAX AUDIT_RECORDS_MIN AUDIT_BYTES_MAX ACTOR_BYTES_MAX REASON_BYTES_MAX")
         + of(
             LIMITS,
-            "LIST_AGENTS_MAX LIST_BLOCKED_AGENTS_MAX LIST_DEAD_LETTERS_MAX LIST_SCHEDULES_MAX "
+            "LIST_AUDIT_MAX LIST_AGENTS_MAX LIST_BLOCKED_AGENTS_MAX LIST_DEAD_LETTERS_MAX LIST_SCHEDULES_MAX "
             "LIST_MESSAGES_MAX INSPECT_ITEMS_MAX CANCEL_MESSAGES_MAX SERIES_INTERVAL_MS SERIES_INTERVALS",
         )
         + of(
