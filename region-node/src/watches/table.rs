@@ -254,7 +254,7 @@ mod tests {
             Some(match result_of(self.0.try_recv().ok()?.outcome).unwrap() {
                 Answer::Response(token) => Ok(u64::from_le_bytes(token[..].try_into().unwrap())),
                 Answer::GridError { error, .. } => Err(error.reason),
-                Answer::AgentError(error) => panic!("{error}"),
+                other => panic!("{other:?}"),
             })
         }
     }
