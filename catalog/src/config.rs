@@ -31,6 +31,7 @@ pub struct CatalogConfig {
     pub advertise: Option<String>,
     pub peer_token: PeerToken,
     pub bootstrap: Bootstrap,
+    pub access: AccessConfig,
     /// If set, a catalog without data replaces a lost one, and does not form a new cluster.
     pub rebuild: Option<RebuildConfig>,
     /// A node that sends no heartbeat for this long is suspect.
@@ -57,6 +58,42 @@ pub struct Bootstrap {
     pub nodes: u32,
 }
 
+/// The access rules that the catalog adds itself. The default adds none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessConfig {
+    /// The administrators of a new cluster. With `None`, it starts without rules. With an empty list, this server does not
+    /// create a cluster, because nobody could use it.
+    pub admins: Option<Vec<String>>,
+    /// The identities that may observe a new cluster. Needs `admins`.
+    pub observers: Vec<String>,
+    /// An identity that becomes an administrator of an existing cluster.
+    pub add_admin: Option<String>,
+}
+
+impl AccessConfig {
+    fn check(&self) -> Result<(), ConfigError> {
+        self.admins.iter().flatten().try_for_each(|who| check_identity("bootstrap.admins", who))?;
+        self.observers.iter().try_for_each(|who| check_identity("bootstrap.observers", who))?;
+        if self.admins.is_none() && !self.observers.is_empty() {
+            let problem = "needs 'bootstrap.admins'".to_owned();
+            return Err(ConfigError { field: "bootstrap.observers", problem });
+        }
+        self.add_admin.iter().try_for_each(|who| check_identity("add_admin", who))
+    }
+}
+
+/// Refuses a text that no caller would fit, such as a name without its prefix.
+fn check_identity(field: &'static str, who: &str) -> Result<(), ConfigError> {
+    let rule = AccessRule { who: who.to_owned(), allows: Permission::Administer };
+    let has_name = |kind: &&str| who.strip_prefix(*kind).is_some_and(|name| !name.is_empty());
+    let is_identity = rule.opens_grid() || ["cert:", "token:", "jwt:"].iter().any(has_name);
+    if is_identity && rule.check().is_ok() {
+        return Ok(());
+    }
+    let problem = format!("needs an identity such as cert:admin, token:ops or {ANONYMOUS}; got {who:?}");
+    Err(ConfigError { field, problem })
+}
+
 /// The sources and the access rules of a catalog that replaces a lost one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebuildConfig {
@@ -79,18 +116,7 @@ impl RebuildConfig {
         if let Some(error) = self.nodes.iter().find_map(|address| check_advertised(address).err()) {
             return wrong("rebuild.nodes", format!("has a wrong address: {error}"));
         }
-        let rule = AccessRule { who: self.admin.clone(), allows: Permission::Administer };
-        let has_name = |kind: &&str| self.admin.strip_prefix(*kind).is_some_and(|name| !name.is_empty());
-        let is_identity = self.admin == ANONYMOUS || ["cert:", "token:", "jwt:"].iter().any(has_name);
-        if !is_identity || rule.check().is_err() {
-            let problem = format!(
-                "must be the identity that may administer the cluster afterwards, such as cert:admin, token:ops or \
-                 {ANONYMOUS}; got {:?}",
-                self.admin
-            );
-            return wrong("rebuild.admin", problem);
-        }
-        Ok(())
+        check_identity("rebuild.admin", &self.admin)
     }
 }
 
@@ -150,6 +176,7 @@ impl CatalogConfig {
             let problem = format!("is {}, less than lease_ms, {}", self.dead_after_ms, self.lease_ms);
             return wrong("dead_after_ms", problem);
         }
+        self.access.check()?;
         self.rebuild.as_ref().map_or(Ok(()), RebuildConfig::check)
     }
 }

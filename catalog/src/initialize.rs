@@ -45,6 +45,12 @@ pub(crate) async fn initialize(
             }
         }
     }
+    if config.rebuild.is_none() && config.access.admins.as_ref().is_some_and(Vec::is_empty) {
+        let text = "a new cluster needs an administrator, and clients have no certificates without TLS. Set \
+                    'bootstrap.admins' to a token's identity such as [\"token:admin\"], or to [\"*\"] for a grid that is \
+                    open to everyone";
+        return tasks.fail(text.to_owned());
+    }
     match replica.initialize(config.servers.keys().copied().collect()).await {
         Ok(()) => tracing::info!(servers = config.servers.len(), "the catalog's group is formed"),
         Err(error) => tasks.fail(format!("the catalog's group can't be formed: {error}")),

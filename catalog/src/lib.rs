@@ -15,6 +15,7 @@
 //! - the reconciler (`reconcile`): runs on the leader only, compares the replicated state with the soft
 //!   state, and proposes the next change, including moves of replicas (`moves`) and of slots (`shifts`). It
 //!   gives up those that make no progress (`hindrances`);
+//! - the first access rules, and the replacement of a lost administrator (`configured_rules`);
 //! - the permission for a node to stop, and the check of new code during a rollout (`rollout`);
 //! - the rebuild of a lost catalog (`rebuild`), from the copies of its state that region nodes store (`copy`).
 
@@ -25,6 +26,7 @@ mod bulk_commands;
 mod busy;
 mod claims;
 mod config;
+mod configured_rules;
 mod confirmation;
 mod copy;
 mod hindrances;
@@ -50,5 +52,5 @@ mod soft;
 mod table;
 mod time;
 
-pub use config::{Bootstrap, CatalogConfig, ConfigError, RebuildConfig};
+pub use config::{AccessConfig, Bootstrap, CatalogConfig, ConfigError, RebuildConfig};
 pub use server::{CatalogServer, HostError, Running};

@@ -9,7 +9,8 @@
 //! that is based on an outdated state changes nothing.
 
 use crate::{
-    config::Bootstrap,
+    config::{AccessConfig, Bootstrap},
+    configured_rules::{next_admin, next_first_rule},
     hindrances::Hindrance,
     log::CatalogLog,
     moves::{find_failure, next_move, next_move_end, next_recovery_end, next_repair_move},
@@ -58,6 +59,7 @@ pub(crate) struct Reconciler {
     pub(crate) soft: Arc<Soft>,
     pub(crate) world: World,
     pub(crate) bootstrap: Bootstrap,
+    pub(crate) access: AccessConfig,
     pub(crate) patience: Patience,
     /// Id and address of this server.
     pub(crate) own: (u64, String),
@@ -124,7 +126,10 @@ impl Reconciler {
             self.time.keep(&self.soft, &view, state.progress.time_ms, now);
             self.observe_moves(&state, &view, now);
             let at_ms = self.world.clock.now_ms();
-            let next = next_command(&state, &view, now, self.patience, self.bootstrap, cluster, at_ms);
+            let next = next_first_rule(&state, &self.access, at_ms);
+            let next = next.or_else(|| next_admin(&state, &self.access, at_ms));
+            let next = next
+                .or_else(|| next_command(&state, &view, now, self.patience, self.bootstrap, cluster, at_ms));
             let next = next.or_else(|| next_address(&state, &view, &self.own, at_ms));
             let next = next.or_else(|| next_format(&state, &view, self.format_version, at_ms));
             let next = next.or_else(|| next_expiry(&state, at_ms));

@@ -246,6 +246,7 @@ impl Assembly {
             time: TimeKeeper::new(Arc::clone(clock), servers.len()),
             first_servers: servers.clone(),
             bootstrap: config.bootstrap,
+            access: config.access.clone(),
             format_version: config.substitutes.format_version,
             patience: Patience {
                 lease: Duration::from_millis(config.lease_ms),

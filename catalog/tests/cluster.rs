@@ -42,6 +42,7 @@ fn config(id: u64, folder: &Path, servers: &BTreeMap<u64, String>) -> CatalogCon
         advertise: None,
         peer_token: token(),
         bootstrap: Bootstrap { regions: 4, replicas: 3, nodes: 3 },
+        access: Default::default(),
         rebuild: None,
         lease_ms: LEASE_MS,
         dead_after_ms: 2_000,

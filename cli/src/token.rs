@@ -12,8 +12,9 @@ const TOKEN_BYTES: usize = 32;
 #[command(after_help = "Prints a token, and the line for the extensions' file of tokens (setting
 'tokens'). The line contains only a hash, so the token can't be shown again.
 
-Example:
+Examples:
   afdg token report
+  afdg token admin --env >> .env
 
 Clients send the token in the metadata 'authorization: Bearer TOKEN'. Commands
 read it from AFDG_TOKEN. To replace a token, add a second line with the same
@@ -21,6 +22,9 @@ name, give the new token to the clients, and remove the first line.")]
 pub struct TokenArgs {
     /// Name of the client. Access rules know it as token:NAME
     name: String,
+    /// Print both as the variables AFDG_TOKEN and TOKEN_LINE, for a project's Compose file
+    #[arg(long)]
+    env: bool,
 }
 
 pub fn run(args: &TokenArgs, output: &mut Output) -> anyhow::Result<u8> {
@@ -33,10 +37,15 @@ pub fn run(args: &TokenArgs, output: &mut Output) -> anyhow::Result<u8> {
     }
     let bytes: [u8; TOKEN_BYTES] = rand::random();
     let token = HEXLOWER.encode(&bytes);
-    output.line(format_args!("Give this token to the client:\n{token}\n"))?;
-    output.line(format_args!(
-        "Add this line to the file of tokens:\n{}",
-        afdg_extension::token_line(name, &token)
-    ))?;
+    let line = afdg_extension::token_line(name, &token);
+    if args.env {
+        if name.contains('\'') {
+            return usage("with --env, a name can't contain a single quote");
+        }
+        output.line(format_args!("AFDG_TOKEN={token}\nTOKEN_LINE='{line}'"))?;
+    } else {
+        output.line(format_args!("Give this token to the client:\n{token}\n"))?;
+        output.line(format_args!("Add this line to the file of tokens:\n{line}"))?;
+    }
     Ok(process::EXIT_OK)
 }

@@ -7,6 +7,7 @@ pub(crate) use crate::who::Who;
 use crate::{
     admin::{page_tokens::PageTokens, permissions::Permission},
     metrics::Metrics,
+    rules,
     tokens::{Tokens, Verified},
     who::bearer,
 };
@@ -14,8 +15,9 @@ use afdg_router::{Router, Shares};
 use afdg_runtime::LogLimiter;
 use afdg_types::{
     GridError, RateLimiter, Reason,
-    access::{Access as Decision, AccessRules, LIST_METHOD, Target, TopicUse},
+    access::{Access as Decision, AccessRules, LIST_METHOD, Method, Target, TopicUse},
     http::route_of,
+    steps::COMPLETE_METHOD,
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use moka::sync::Cache;
@@ -31,7 +33,7 @@ const QUOTA_SAVED_UP: Duration = Duration::from_secs(1);
 const ROUTE_PER_SECOND_DEFAULT: u32 = 200;
 /// Stands for the number of a rule in the quotas with that default. Rules count from 1.
 const ROUTES: u64 = 0;
-/// A method that no rule can name. Only rules for all methods allow it, and those also allow reading the agents' data.
+/// A method that no rule can name. Only rules without methods allow it, and those also allow reading the agents' data.
 const ALL_METHODS: &str = "";
 /// Time for which a request waits for the rules after the start.
 const RULES_TIME_MAX: Duration = Duration::from_secs(5);
@@ -49,6 +51,7 @@ pub(crate) fn signed<T>(request: tonic::Request<T>, actor: fn(&mut T) -> &mut St
 /// Checks requests against the rules. Shared by all connections.
 pub(crate) struct Access {
     router: Router,
+    is_open_without_rules: bool,
     tokens: Tokens,
     pub(crate) page_tokens: PageTokens,
     pub(crate) metrics: Metrics,
@@ -63,6 +66,7 @@ pub(crate) struct Access {
 impl Access {
     pub(crate) fn new(
         router: Router,
+        is_open_without_rules: bool,
         tokens: Tokens,
         page_tokens: PageTokens,
         metrics: Metrics,
@@ -71,6 +75,7 @@ impl Access {
         let quotas = Cache::builder().max_capacity(QUOTAS_MAX).time_to_idle(QUOTA_SAVED_UP * 2).build();
         Self {
             router,
+            is_open_without_rules,
             tokens,
             page_tokens,
             metrics,
@@ -81,7 +86,7 @@ impl Access {
         }
     }
 
-    /// Returns `true` if the rules are known. Without them, everything would be allowed.
+    /// Returns `true` if the rules are known.
     pub(crate) fn is_ready(&self) -> bool {
         self.router.routes().cluster_id.is_some()
     }
@@ -117,7 +122,22 @@ impl Access {
     }
 
     pub(crate) fn rules(&self) -> Arc<AccessRules> {
-        Arc::clone(&self.router.routes().rules)
+        Arc::clone(rules::in_force(&self.router.routes(), self.is_open_without_rules))
+    }
+
+    /// Returns what the rules say about a message to these agents.
+    fn may_call(&self, who: &Who, target: Target<'_>, method: &str) -> Decision {
+        let routes = self.router.routes();
+        let method = rules::method_of(&routes, target.agent_type(), method);
+        rules::in_force(&routes, self.is_open_without_rules).may_call(who, target, method)
+    }
+
+    /// Returns the error of a denied message. Only a caller who may call other methods learns that this one is restricted.
+    fn deny_call(&self, who: &Who, target: Target<'_>, method: &str) -> GridError {
+        if self.may_call(who, target, ALL_METHODS) == Decision::Denied {
+            return self.deny(who, "call this agent");
+        }
+        self.deny(who, &format!("use this method, which needs a rule with --method '{method}'"))
     }
 
     /// Returns who sends a request. A token takes precedence over the certificate of the connection.
@@ -160,8 +180,8 @@ impl Access {
 
     /// Checks a message to an agent, and counts it towards the caller's quota.
     pub(crate) fn check_call(&self, who: &Who, target: Target<'_>, method: &str) -> Result<(), GridError> {
-        match self.rules().may_call(who, target, method) {
-            Decision::Denied => Err(self.deny(who, "call this agent")),
+        match self.may_call(who, target, method) {
+            Decision::Denied => Err(self.deny_call(who, target, method)),
             decision => self.count(who.name(), decision),
         }
     }
@@ -206,16 +226,15 @@ impl Access {
 
     /// Counts a request that only reads towards the quota for a method, unless the caller is an observer.
     pub(crate) fn count_read(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
-        let rules = self.rules();
-        if rules.may_observe(who) {
+        if self.may_observe(who) {
             return Ok(());
         }
-        self.count(who.name(), rules.may_call(who, Target::Agent(agent), method))
+        self.count(who.name(), self.may_call(who, Target::Agent(agent), method))
     }
 
     /// Returns the number of messages per second that the caller may send to a method, if a rule limits it.
     pub(crate) fn per_second_max(&self, who: &Who, agent: &str, method: &str) -> Option<u32> {
-        match self.rules().may_call(who, Target::Agent(agent), method) {
+        match self.may_call(who, Target::Agent(agent), method) {
             Decision::Limited { per_second_max, .. } => Some(per_second_max),
             Decision::Allowed | Decision::Denied => None,
         }
@@ -224,8 +243,8 @@ impl Access {
     /// Checks whether the caller may still call the method of an open stream. Counts nothing towards a quota.
     pub(crate) fn check_stream(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
         self.check_token(who)?;
-        if self.rules().may_call(who, Target::Agent(agent), method) == Decision::Denied {
-            return Err(self.deny(who, "call this agent"));
+        if self.may_call(who, Target::Agent(agent), method) == Decision::Denied {
+            return Err(self.deny_call(who, Target::Agent(agent), method));
         }
         Ok(())
     }
@@ -235,8 +254,8 @@ impl Access {
     pub(crate) fn check_scatter(&self, who: &Who, prefix: &str, method: &str) -> Result<(), GridError> {
         self.check_token(who)?;
         let (rules, agents) = (self.rules(), Target::Prefix(prefix));
-        if rules.may_call(who, agents, method) == Decision::Denied {
-            return Err(self.deny(who, "call this agent"));
+        if self.may_call(who, agents, method) == Decision::Denied {
+            return Err(self.deny_call(who, agents, method));
         }
         // The results and the resume token name the agents.
         if !rules.may_list(who, agents) {
@@ -251,11 +270,12 @@ impl Access {
     /// because a series of them reveals any value. Counts nothing towards a quota.
     pub(crate) fn check_read_all(&self, who: &Who, prefix: &str) -> Result<(), GridError> {
         let rules = self.rules();
-        let may_call = rules.may_call(who, Target::Prefix(prefix), ALL_METHODS) != Decision::Denied;
+        let may_call =
+            rules.may_call(who, Target::Prefix(prefix), Method::Public(ALL_METHODS)) != Decision::Denied;
         if may_call || rules.may_observe(who) {
             return Ok(());
         }
-        Err(self.deny(who, "read the data of all these agents, which needs a rule for all their methods"))
+        Err(self.deny(who, "read the data of all these agents, which needs a rule without --method"))
     }
 
     /// Like [`Access::check_read_all`], and counts one message towards the quota of a caller who is no observer.
@@ -300,7 +320,6 @@ impl Access {
             return Ok(());
         };
         match needed {
-            _ if self.rules().is_empty() => Ok(()),
             Permission::Filtered | Permission::Deploy => Ok(()),
             Permission::Observe => self.check_observe(who),
             Permission::Administer => self.check_administer(who),
@@ -357,8 +376,18 @@ impl Access {
 
     /// Checks whether the caller may get the result of an earlier message. An empty method means any.
     pub(crate) fn check_attach(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
-        let calls = || self.rules().may_call(who, Target::Agent(agent), method) != Decision::Denied;
-        if !method.is_empty() && calls() { Ok(()) } else { self.check_read(who, agent) }
+        if method.is_empty() {
+            return self.check_read(who, agent);
+        }
+        let target = Target::Agent(agent);
+        if self.may_call(who, target, method) == Decision::Denied && !self.may_observe(who) {
+            return Err(self.deny_call(who, target, method));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn may_complete(&self, who: &Who, agent: &str) -> bool {
+        self.may_call(who, Target::Agent(agent), COMPLETE_METHOD) != Decision::Denied
     }
 
     pub(crate) fn may_know(&self, who: &Who, agent_type: &str) -> bool {
@@ -379,6 +408,10 @@ impl Access {
         let (reason, advice) = match who.identity().is_none() && !self.tokens.are_off() {
             true => (Reason::NotAuthenticated, "; the request has no token"),
             false => (Reason::AccessDenied, ""),
+        };
+        let advice = match self.rules().is_empty() {
+            true => "; the grid has no rules, so name an administrator in the catalog's setting 'add_admin'",
+            false => advice,
         };
         self.metrics.refused(reason);
         GridError::new(reason, format!("you are '{who}', and no access rule allows you to {what}{advice}"))

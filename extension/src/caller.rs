@@ -190,6 +190,8 @@ impl Caller {
                 false => unknown_method(&info, &method),
             }));
         };
+        // The type, and so the method's restriction, may have arrived after the first check.
+        self.access.check_stream(&self.who, agent.as_str(), &method).map_err(refused)?;
         let (span, origin) = self.start_span(&info.name, &method).map_err(refused)?;
         let span = span.with_agent(&agent);
         let (access, who) = (Arc::clone(&self.access), self.who.clone());

@@ -25,6 +25,8 @@ pub struct ExtensionConfig {
     pub peer_token: PeerToken,
     /// Tokens by which clients can identify themselves.
     pub tokens: TokenFiles,
+    /// Lets everyone do everything while the cluster has no access rules. For ports that only this machine can reach.
+    pub is_open_without_rules: bool,
     /// How long the server continues to serve normally after it is told to stop. Load balancers and
     /// Kubernetes services send new connections until they notice that the server is stopping.
     pub drain_delay: Duration,
@@ -52,7 +54,7 @@ pub struct HttpConfig {
     /// Host names under which the port is served, besides `localhost` and IP addresses. If there are none, a port that
     /// other machines can reach is served under any name.
     pub hosts: Vec<String>,
-    /// Opens the routes of HTTP methods for as long as there are no access rules.
+    /// Opens the routes of HTTP methods for as long as the grid is open to everyone.
     pub is_development: bool,
 }
 

@@ -37,6 +37,7 @@ pub mod process;
 pub mod request_json;
 mod request_rest;
 mod response_json;
+mod rules;
 mod scatter;
 mod server;
 mod streams;

@@ -45,6 +45,7 @@ pub struct Running {
     router: Router,
     health: Health,
     connections: Connections,
+    is_open_without_rules: bool,
     drain_delay: Duration,
     sizes: Sizes,
     /// Tasks that serve clients. Drained first.
@@ -126,9 +127,10 @@ impl ExtensionServer {
                 console_address,
                 http_address,
                 kafka_address,
-                health: Health::new(&router),
+                health: Health::new(&router, config.is_open_without_rules),
                 router,
                 connections: Connections::new(),
+                is_open_without_rules: config.is_open_without_rules,
                 drain_delay: config.drain_delay,
                 sizes,
                 serving: Tasks::new(),
@@ -259,8 +261,14 @@ impl Running {
     ) {
         let metrics = Metrics::new();
         let connections_max = world.net.open_files().map_or(usize::MAX, OpenFiles::clients_max);
-        let access =
-            Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone(), connections_max));
+        let access = Arc::new(Access::new(
+            self.router.clone(),
+            self.is_open_without_rules,
+            tokens.0,
+            tokens.1,
+            metrics.clone(),
+            connections_max,
+        ));
         let directory = TopicDirectory::new(catalog.clone(), self.router.clone(), Arc::clone(&access));
         let streams =
             Streams::new(self.router.clone(), self.serving.clone(), metrics.clone(), &self.sizes.streams());

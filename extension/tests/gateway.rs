@@ -231,6 +231,7 @@ async fn grid() -> Grid {
     let server = Http2Limits::PEERS.server().add_service(service);
     tokio::spawn(server.serve_with_incoming(Incoming::new(listener)));
     let config = ExtensionConfig {
+        is_open_without_rules: true,
         name: "extension-1".to_owned(),
         listen: "127.0.0.1:0".to_owned(),
         health_listen: Some("127.0.0.1:0".to_owned()),

@@ -70,6 +70,7 @@ impl Servers<'_> {
             advertise: None,
             peer_token: self.token.clone(),
             bootstrap: Bootstrap { regions: 2, replicas: 1, nodes: 1 },
+            access: Default::default(),
             rebuild: None,
             lease_ms: CatalogConfig::LEASE_MS_DEFAULT,
             dead_after_ms: CatalogConfig::DEAD_AFTER_MS_DEFAULT,
@@ -105,6 +106,7 @@ impl Servers<'_> {
 
     fn extension(&self) -> ExtensionConfig {
         ExtensionConfig {
+            is_open_without_rules: true,
             drain_delay: Duration::ZERO,
             memory_bytes: afdg_extension::MEMORY_BYTES_DEFAULT,
             name: "extension-1".to_owned(),

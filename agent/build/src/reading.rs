@@ -123,6 +123,15 @@ impl FileResolver for Shipped {
 
 /// Returns `true` if the method has the option `(afdg.transaction)`.
 pub fn is_transaction(method: &prost_reflect::MethodDescriptor) -> bool {
-    let option = method.parent_pool().get_extension_by_name("afdg.transaction");
+    has_flag(method, "afdg.transaction")
+}
+
+/// Returns `true` if the method has the option `(afdg.internal_method)`.
+pub fn is_internal(method: &prost_reflect::MethodDescriptor) -> bool {
+    has_flag(method, "afdg.internal_method")
+}
+
+fn has_flag(method: &prost_reflect::MethodDescriptor, name: &str) -> bool {
+    let option = method.parent_pool().get_extension_by_name(name);
     option.is_some_and(|option| method.options().get_extension(&option).as_bool() == Some(true))
 }

@@ -20,7 +20,7 @@ use afdg_catalog_machine::{
     AdminAction, AgentType, CatalogMachine, ChangeRules, Command, DrainNode, EndMove, ForgetNode,
     FormCluster, Method, MoveCause, NodeState, Outcome, PlaceRegions, PreferLeaders, PutServer, RaiseFormat,
     RecordAction, RegionReady, RegisterNode, RemoveType, RequestedBy, RuleChange, SetNodeState,
-    SetTypeLimits, StartMove, limits,
+    SetTypeLimits, StartMove, UpgradeCluster, limits,
 };
 use afdg_types::{
     ClusterId, NodeId, RegionId, Slot, TypeLimit,
@@ -729,4 +729,26 @@ fn a_change_of_the_rules_locks_nobody_out() {
     assert_eq!(rules, ["1 cert:ann may administer", "3 cert:bob may administer"]);
     let audit: Vec<_> = script.machine.state().audit.iter().map(|record| record.action.as_str()).collect();
     assert_eq!(audit.last(), Some(&"add rule 3: cert:bob may administer"));
+}
+
+#[test]
+fn only_a_cluster_before_format_version_21_can_lose_its_last_rule() {
+    let mut script = Script::formed(1, 1);
+    let change = |change| {
+        let (actor, reason, identity) = ("ann".to_owned(), "why".to_owned(), "cert:ann".to_owned());
+        Command::ChangeRules(ChangeRules { actor, reason, identity, change, at_ms: 5 })
+    };
+    let upgrade = |version| {
+        let (actor, reason) = ("ann".to_owned(), "why".to_owned());
+        Command::UpgradeCluster(UpgradeCluster { actor, reason, raise: RaiseFormat { version, at_ms: 5 } })
+    };
+    script.run(Command::RegisterNode(RegisterNode { format_version: 21, ..node("a", "a") }));
+    script.run(upgrade(20));
+    assert!(script.machine.state().rules.is_empty());
+    script.run(change(RuleChange::Add(AccessRule::open())));
+    assert_eq!(script.run(change(RuleChange::Remove(1))), "recorded at 5");
+
+    script.run(upgrade(21));
+    assert_eq!(Vec::from_iter(script.machine.state().rules.iter()), [(2, &AccessRule::open())]);
+    assert!(script.run(change(RuleChange::Remove(2))).contains("lock you out"));
 }

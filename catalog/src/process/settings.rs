@@ -1,9 +1,9 @@
 //! Settings of a catalog server.
 
-use crate::{Bootstrap, CatalogConfig, RebuildConfig};
+use crate::{AccessConfig, Bootstrap, CatalogConfig, RebuildConfig};
 use afdg_process::{
-    ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile, environment,
-    peer_token,
+    ProcessFile, ProcessSettings, Protection, ProtectionFile, Settings, SettingsError, TimingFile,
+    environment, peer_token,
 };
 use afdg_replication::Timing;
 use afdg_types::Role;
@@ -36,6 +36,9 @@ pub struct File {
     dead_after_ms: Option<u64>,
     /// Time limit for ending tasks at shutdown.
     drain_ms_max: Option<u64>,
+    /// An identity that gets the permission `admin` for as long as this is set. It
+    /// [replaces a lost administrator](../operate/access.md#a-lost-administrator).
+    add_admin: Option<String>,
     bootstrap: BootstrapFile,
     rebuild: Option<RebuildFile>,
     timing: TimingFile,
@@ -53,6 +56,11 @@ struct BootstrapFile {
     replicas: Option<u8>,
     /// Region nodes to wait for before regions are placed. At least `bootstrap.replicas`.
     nodes: Option<u32>,
+    /// The identities that may administer a new cluster. By default `cert:admin` with TLS, and no rule on plain loopback.
+    /// Required otherwise. `*` opens the grid to everyone.
+    admins: Option<Vec<String>>,
+    /// The identities that may observe a new cluster.
+    observers: Option<Vec<String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -109,6 +117,23 @@ pub fn resolve(
             Some(BOOTSTRAP_DEFAULT.nodes.max(replicas.into())),
         )?,
     };
+    let admins = admins_default(&process.protection, &listen);
+    let observers = settings.optional(
+        "bootstrap.observers",
+        file.bootstrap.observers,
+        Some(environment::BOOTSTRAP_OBSERVERS),
+        None,
+    )?;
+    let access = AccessConfig {
+        admins: settings.optional(
+            "bootstrap.admins",
+            file.bootstrap.admins,
+            Some(environment::BOOTSTRAP_ADMINS),
+            admins,
+        )?,
+        observers: observers.unwrap_or_default(),
+        add_admin: settings.optional("add_admin", file.add_admin, None, None)?,
+    };
     let mut number = |name, in_file, default| settings.value(name, in_file, None, Some(default));
     let lease_ms = number("lease_ms", file.lease_ms, CatalogConfig::LEASE_MS_DEFAULT)?;
     let dead_after_ms = number("dead_after_ms", file.dead_after_ms, CatalogConfig::DEAD_AFTER_MS_DEFAULT)?;
@@ -122,6 +147,7 @@ pub fn resolve(
         advertise,
         peer_token,
         bootstrap,
+        access,
         rebuild: rebuild(file.rebuild, settings)?,
         lease_ms,
         dead_after_ms,
@@ -136,6 +162,15 @@ pub fn resolve(
         return settings.invalid(error.field, error.problem);
     }
     Ok((config, process))
+}
+
+fn admins_default(protection: &Protection, listen: &str) -> Option<Vec<String>> {
+    match protection {
+        // The client certificate of `afdg tls init`.
+        Protection::Tls(_) => Some(vec!["cert:admin".to_owned()]),
+        _ if protection.is_plain_loopback(listen) => None,
+        _ => Some(Vec::new()),
+    }
 }
 
 /// Resolves the server's id. The pods of a StatefulSet share one file, so each gets its id from its index.
@@ -222,6 +257,28 @@ mod tests {
         };
         assert_eq!(["", "regions = 0", "regions = 64"].map(|line| regions(line).unwrap()), [0, 0, 64]);
         assert!(regions("regions = 4097").unwrap_err().to_string().contains("or 0 for one per node"));
+    }
+
+    #[test]
+    fn administrators_are_named_by_their_identities() {
+        let access = |text: &str| {
+            resolved(text, &[("AFDG_POD_INDEX", "0"), ("AFDG_PEER_TOKEN", "t")]).map(|config| config.access)
+        };
+        let with = |line: &str| access(&FILE.replace("regions = 6", line));
+        assert_eq!(
+            with("").unwrap().admins,
+            Some(Vec::new()),
+            "other machines can connect, without certificates"
+        );
+        assert_eq!(access(&FILE.replace("0.0.0.0", "127.0.0.1")).unwrap().admins, None);
+        assert_eq!(with("admins = ['*', 'token:ops']").unwrap().admins.unwrap(), ["*", "token:ops"]);
+        for (refused, setting) in [
+            (with("admins = ['admin']"), "bootstrap.admins"),
+            (with("observers = ['claim:role=ops']"), "bootstrap.observers"),
+            (access(&format!("add_admin = 'cert:'\n{FILE}")), "add_admin"),
+        ] {
+            assert!(refused.unwrap_err().to_string().contains(setting), "{setting}");
+        }
     }
 
     #[test]

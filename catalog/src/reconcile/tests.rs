@@ -374,6 +374,7 @@ async fn the_reconciler_runs_only_where_the_catalog_is_led() {
         soft: Arc::new(Soft::default()),
         world: World::real(),
         bootstrap: BOOTSTRAP,
+        access: AccessConfig::default(),
         patience: PATIENCE,
         own: (1, "c:1".to_owned()),
         first_servers: [1].into(),

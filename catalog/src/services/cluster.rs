@@ -10,7 +10,7 @@ use crate::{
     soft::{Report, SeenServer, View},
 };
 use afdg_catalog_machine::{
-    AgentType, CatalogState, ChangeRules, Command, Conditions, NodeState, RemoveType, RuleChange,
+    AgentType, CatalogState, ChangeRules, Command, Conditions, NodeState, Refusal, RemoveType, RuleChange,
     SetClusterSettings, SetTypeLimits,
 };
 use afdg_proto::{
@@ -340,13 +340,23 @@ impl Core {
             None => return Err(GridError::malformed("change", "the request adds no rule and removes none")),
         };
         self.confirm_lead().await?;
-        // The extension may not know yet that the caller is no longer an administrator.
-        if !self.state().rules.may_administer(&identity) {
+        let rules = self.state().rules.clone();
+        // The extension may not know yet that the caller is no longer an administrator. Without rules, it alone knows
+        // whether it is open.
+        if !rules.is_empty() && !rules.may_administer(&identity) {
             let text = format!("'{identity}' may not change the access rules");
             return Err(GridError::new(Reason::AccessDenied, text));
         }
+        // Before format version 21, the command itself would remove the last rule.
+        if matches!(change, RuleChange::Remove(last) if rules.iter().map(|(number, _)| number).eq([last])) {
+            return Err(self.refused(&Refusal::LocksOut { identity }));
+        }
         if let RuleChange::Add(rule) = &change {
-            self.state().rules.check_room_for(rule).map_err(|error| GridError::malformed("rule", error))?;
+            // A second copy would keep the permission alive after the removal of the first.
+            if rules.iter().any(|(_, known)| known == rule) {
+                return Ok(ChangeRulesResponse { rules: rules_to_wire(&rules) });
+            }
+            rules.check_room_for(rule).map_err(|error| GridError::malformed("rule", error))?;
             rule.check_new().map_err(|error| GridError::new(Reason::InvalidRequest, error.to_string()))?;
         }
         let at_ms = self.world.clock.now_ms();

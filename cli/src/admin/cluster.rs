@@ -2,7 +2,7 @@
 
 use super::{
     purge::{self, PurgeArgs},
-    servers,
+    rule, servers,
     settings::{Change, changed, print_settings, sorted_changes},
     shifts, topology,
 };
@@ -131,6 +131,9 @@ async fn upgrade(args: UpgradeArgs, output: &mut Output) -> anyhow::Result<u8> {
         Format::Table => {
             let verb = if dry_run { "Would raise" } else { "Raised" };
             output.line(format_args!("{verb} the format version from {before} to {after}."))?;
+            if let Some(openness) = rule::openness(&client, if dry_run { before } else { after }).await {
+                output.prose(format_args!("The grid is {openness}. See 'afdg rule --help'."))?;
+            }
             // The advice is optional, so a failure to read the status does not fail the command.
             if let Some(surplus) =
                 topology::status(&client).await.ok().as_ref().and_then(shifts::surplus_of_regions)

@@ -1,12 +1,17 @@
 //! `afdg restore`: restores a backup into a new cluster.
 
-use super::backup::{LocationArgs, load, warn_if_partial};
+use super::{
+    backup::{LocationArgs, load, warn_if_partial},
+    rule,
+};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::Client,
+    failure::tell_prose,
     output::{Output, grouped},
 };
-use afdg_backup::{Actor, RestoreOptions, Restored};
+use afdg_backup::{Actor, Manifest, RestoreOptions, Restored};
+use afdg_proto::rules::rules_from_wire;
 use afdg_runtime::process;
 use anyhow::Context;
 use clap::Args;
@@ -55,7 +60,11 @@ pub async fn run(args: RestoreArgs, output: &mut Output) -> anyhow::Result<u8> {
     };
     let repository = args.location.open()?;
     let manifest = load(&repository, args.backup).await?;
-    let grid = Client::connect(&args.endpoint).await?.for_backups();
+    let client = Client::connect(&args.endpoint).await?;
+    if !skip_rules {
+        note_open_rules(&client, &manifest).await?;
+    }
+    let grid = client.for_backups();
     let (id, rows) = (&manifest.id, manifest.rows());
     let restored = afdg_backup::restore(&grid, &repository, &manifest, &options).await;
     let was_restored = restored.with_context(|| format!("can't restore {id}"))? == Restored::Before;
@@ -73,4 +82,17 @@ pub async fn run(args: RestoreArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     Ok(process::EXIT_OK)
+}
+
+/// Says what becomes of the backup's rules that open a grid to callers without credentials.
+async fn note_open_rules(client: &Client, manifest: &Manifest) -> anyhow::Result<()> {
+    let backed_up = rules_from_wire(manifest.snapshot.rules.clone());
+    for (_, open) in backed_up.iter().filter(|(_, rule)| rule.opens_grid()) {
+        let fate = match rule::list(client).await?.rules.is_empty() {
+            true => "keeps this grid open to everyone",
+            false => "is not restored, because it opens a grid to everyone",
+        };
+        tell_prose(format_args!("warning: the backup's rule '{open}' {fate}"));
+    }
+    Ok(())
 }

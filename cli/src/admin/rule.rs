@@ -3,10 +3,12 @@
 use super::rule_file;
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    call::fetch_types,
     client::{CallFailure, Client, response_of, response_of_read},
     failure::usage,
     output::{Output, Table},
 };
+use afdg_declarations::Declarations;
 use afdg_proto::{
     pb::admin::{
         ChangeRulesRequest, ListRulesRequest, ListRulesResponse, Rule, change_rules_request::Change,
@@ -17,17 +19,24 @@ use afdg_proto::{
 use afdg_runtime::process;
 use afdg_types::{
     AgentRef,
-    access::{Access, Claims, Principal, Target, has_placeholder},
+    access::{
+        Access, AccessRule, AccessRules, Claims, Method, Principal, Target, has_placeholder,
+        is_open_until_upgrade,
+    },
     http::is_route,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
 use serde_json::json;
+use std::time::Duration;
+
+/// Short, because `afdg status` also has to work on an impaired grid.
+const OPENNESS_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
-#[command(after_help = "Without any rule, everyone may do everything. Once there is a rule, callers
-may only do what a rule allows. So the first rule has to make you an
-administrator.
+#[command(after_help = "Callers may only do what a rule allows. A change that would leave you without
+'admin' is refused. A grid that serves only plain loopback is open until its
+first rule, and the rule \"'*' admin\" opens any grid to everyone.
 
 A caller is 'cert:NAME' with a client certificate, 'token:NAME' or 'jwt:SUBJECT'
 with a token, and 'anonymous' otherwise. 'afdg rule list' shows who you are.
@@ -36,7 +45,7 @@ for its token's claim 'org'. A rule for 'claim:role=editor' applies to tokens
 with that claim. Claims must be listed in the extensions' 'jwt.claims'.
 
 Examples:
-  afdg rule add cert:admin admin --reason 'first rule'
+  afdg rule add cert:alice admin --reason 'a second administrator'
   afdg rule add 'cert:acme-*' call 'bank.v1.Account/acme-*' --reason 'tenant'
   afdg rule add 'jwt:*' call 'bank.v1.Account/{subject}' --reason 'their own'
   afdg rule add claim:role=editor call 'docs.v1.Page/{claim.org}/*' \\
@@ -119,7 +128,7 @@ pub(super) struct Draft {
     /// The agents as TYPE/KEY, or the topics, consumer groups or apps; a final '*' stands for any text
     #[arg(required_if_eq_any(["call", "publish", "read", "join", "deploy"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
     pub names: String,
-    /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters, and '$http:METHOD' opens an HTTP method's route [default: all]
+    /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters, '$complete' completes promises, and '$http:METHOD' opens an HTTP method's route [default: '$list' and all methods but internal, subscribing and HTTP methods]
     #[arg(long = "method", value_name = "METHOD")]
     pub methods: Vec<String>,
     /// With 'call': messages per second, for each caller and extension [default: unlimited]
@@ -211,20 +220,29 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
             if listed.partial && who != listed.identity {
                 anyhow::bail!("you are '{}', and may only see the rules for yourself", listed.identity);
             }
-            let rules = rules_from_wire(listed.rules);
+            let is_open = listed.rules.is_empty() && !listed.partial;
+            let rules = match is_open {
+                true => AccessRules::from_iter([(1, AccessRule::open())]),
+                false => rules_from_wire(listed.rules),
+            };
+            let types = fetch_types(&client).await?;
+            let described = types.all().iter().find(|known| known.name == agent.agent_type());
+            let restricted =
+                described.map(|known| Declarations::restricted_methods(&known.name, &known.descriptors));
+            let needed = Method::of(&method, &restricted.unwrap_or_default());
             let mut claims = Claims::new();
             given.into_iter().for_each(|(name, value)| claims.entry(name).or_default().push(value));
             let caller = Principal { claims: &claims, ..Principal::from(&who) };
             let access = match is_route(&method) {
                 true => rules.names_method(caller, agent.as_str(), &method),
-                false => rules.may_call(caller, Target::Agent(agent.as_str()), &method),
+                false => rules.may_call(caller, Target::Agent(agent.as_str()), needed),
             };
             let text = match access {
-                Access::Allowed if listed.partial && rules.is_empty() => {
-                    anyhow::bail!("no rule allows {who} anything");
+                Access::Denied if matches!(needed, Method::Restricted(_)) => {
+                    format!("denied: no rule for {who} and {agent} has --method '{method}'")
                 }
                 Access::Denied => format!("denied: no rule allows {who} to call {method} of {agent}"),
-                Access::Allowed if rules.is_empty() => "allowed: there are no rules".to_owned(),
+                Access::Allowed if is_open => "allowed: there are no rules".to_owned(),
                 Access::Allowed => "allowed".to_owned(),
                 Access::Limited { rule, per_second_max } => {
                     format!("allowed {per_second_max} times per second, by rule {rule}")
@@ -249,6 +267,19 @@ fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
 pub(super) async fn list(client: &Client) -> anyhow::Result<ListRulesResponse> {
     let listed = client.cluster().list_rules(ListRulesRequest {}).await;
     response_of_read(listed, client, "list the access rules")
+}
+
+/// Says why callers without credentials can administer the grid or read all its data. `None` if they can't, if only
+/// programs on the grid's machine can, or if the rules can't be read in time.
+pub async fn openness(client: &Client, format_version: u32) -> Option<String> {
+    let listed = tokio::time::timeout(OPENNESS_TIME_MAX, list(client)).await.ok()?.ok()?;
+    if listed.rules.is_empty() && is_open_until_upgrade(format_version) {
+        return Some("open to everyone, because there are no rules".to_owned());
+    }
+    let rules = rules_from_wire(listed.rules);
+    let open = rules.iter().filter(|(_, rule)| rule.opens_grid());
+    let open: Vec<_> = open.map(|(number, rule)| format!("rule {number} ({rule})")).collect();
+    (!open.is_empty()).then(|| format!("open to everyone by {}", open.join(" and ")))
 }
 
 async fn change(
@@ -284,7 +315,7 @@ fn print(rules: &[Rule], format: Format, output: &mut Output) -> anyhow::Result<
             let mut table = Table::new(&["#RULE", "WHO", "MAY", "NAMES", "METHODS", "#PER SECOND"]);
             for rule in rules {
                 let methods =
-                    if rule.methods.is_empty() { "all".to_owned() } else { rule.methods.join(", ") };
+                    if rule.methods.is_empty() { "public".to_owned() } else { rule.methods.join(", ") };
                 let limit =
                     if rule.per_second_max == 0 { "-".to_owned() } else { rule.per_second_max.to_string() };
                 let (agents, methods, limit) = match rule.allows() {

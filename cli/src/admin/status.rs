@@ -1,6 +1,6 @@
 //! `afdg status`: the grid's health.
 
-use super::{catalog, dead_letter::Kind, pause, shifts, subscription, topology};
+use super::{catalog, dead_letter::Kind, pause, rule, shifts, subscription, topology};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs, duration},
     client::Client,
@@ -52,9 +52,10 @@ const BROKEN_HANDLER: &str = "the handler of ";
 pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (status, wrong, waiting) =
         if args.wait { look_until_healthy(&args).await } else { look(&args).await }?;
+    let openness = rule::openness(&Client::connect(&args.endpoint).await?, status.format_version).await;
     match args.output.output {
-        Format::Json => output.json(&as_json(&status, &wrong, waiting))?,
-        Format::Table => print(&status, &wrong, waiting, output)?,
+        Format::Json => output.json(&as_json(&status, &wrong, waiting, openness))?,
+        Format::Table => print(&status, &wrong, waiting, openness, output)?,
     }
     Ok(if wrong.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
 }
@@ -241,6 +242,7 @@ fn print(
     status: &GetStatusResponse,
     wrong: &[String],
     waiting: Waiting,
+    openness: Option<String>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let mut fields = Table::fields();
@@ -256,6 +258,10 @@ fn print(
     }
     for what in wrong {
         fields.field("problem", what);
+    }
+    if let Some(openness) = openness {
+        fields.field("access", openness);
+        fields.tint_field(Tone::Bad);
     }
     fields.field("region nodes", format!("{} live of {}", status.nodes_live, status.nodes_known));
     fields.field(
@@ -306,7 +312,12 @@ fn lag(AppliedRoutes { name, address, epoch, reported_ms_ago, .. }: &AppliedRout
     format!("{name}{at} had epoch {epoch}, {} s ago", reported_ms_ago / 1_000)
 }
 
-fn as_json(status: &GetStatusResponse, wrong: &[String], waiting: Waiting) -> serde_json::Value {
+fn as_json(
+    status: &GetStatusResponse,
+    wrong: &[String],
+    waiting: Waiting,
+    openness: Option<String>,
+) -> serde_json::Value {
     let catalog: Vec<_> = status.catalog.iter().map(catalog::as_json).collect();
     let applied_routes = status.applied_routes.iter().map(|server| {
         let AppliedRoutes { role, name, address, epoch, reported_ms_ago, lags, .. } = server;
@@ -319,6 +330,7 @@ fn as_json(status: &GetStatusResponse, wrong: &[String], waiting: Waiting) -> se
         "format_version_available": status.format_version_available,
         "healthy": wrong.is_empty(),
         "troubles": wrong,
+        "open_access": openness,
         "routing_epoch": status.routing_epoch,
         "applied_routes": applied_routes.collect::<Vec<_>>(),
         "catalog": catalog,

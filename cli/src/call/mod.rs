@@ -20,7 +20,10 @@ use crate::{
 };
 use afdg_client::internal::Pages;
 use afdg_extension::SCATTER_PARALLEL_MAX;
-use afdg_proto::pb::{admin::ListTypesRequest, v1::CallRequest};
+use afdg_proto::pb::{
+    admin::{ListRulesRequest, ListTypesRequest},
+    v1::CallRequest,
+};
 use afdg_runtime::{Entropy, SystemEntropy, process};
 use afdg_types::{AgentRef, Reason, limits::IDEMPOTENCY_KEY_BYTES_MAX, streams::check_cursor};
 use anyhow::Context;
@@ -256,5 +259,12 @@ pub async fn fetch_types(client: &Client) -> anyhow::Result<Types> {
     let fetch = async |request| client.cluster().list_types(request).await.map(tonic::Response::into_inner);
     let types = Pages::new(ListTypesRequest::default()).all(fetch).await;
     let types = types.map_err(|status| CallFailure::of_read(&status));
-    Types::new(types.with_context(|| format!("can't read the agent types of {}", client.endpoint()))?)
+    let types = types.with_context(|| format!("can't read the agent types of {}", client.endpoint()))?;
+    if types.is_empty()
+        && let Ok(rules) = client.cluster().list_rules(ListRulesRequest {}).await
+        && rules.get_ref().partial
+    {
+        return Ok(Types::hidden_from(rules.into_inner().identity));
+    }
+    Types::new(types)
 }

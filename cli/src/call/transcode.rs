@@ -19,29 +19,42 @@ const READ_ONLY_OPTION: &str = "afdg.read_only";
 const REENTRANT_OPTION: &str = "afdg.reentrant";
 
 /// The agent types of a grid.
-pub struct Types(Vec<AgentType>);
+pub struct Types {
+    all: Vec<AgentType>,
+    /// The caller's identity, if the access rules hide all types from it.
+    hidden_from: Option<String>,
+}
 
 impl Types {
     pub fn new(mut types: Vec<AgentType>) -> anyhow::Result<Self> {
         types.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(Self(types))
+        Ok(Self { all: types, hidden_from: None })
+    }
+
+    pub fn hidden_from(identity: String) -> Self {
+        Self { all: Vec::new(), hidden_from: Some(identity) }
     }
 
     pub fn all(&self) -> &[AgentType] {
-        &self.0
+        &self.all
     }
 
     pub fn named(&self, name: &str) -> anyhow::Result<&AgentType> {
-        if let Some(found) = self.0.iter().find(|known| known.name == name) {
+        if let Some(found) = self.all.iter().find(|known| known.name == name) {
             return Ok(found);
         }
-        let known: Vec<_> = self.0.iter().map(|known| known.name.as_str()).collect();
+        if let Some(who) = &self.hidden_from {
+            anyhow::bail!(
+                "you are '{who}', and no access rule allows you to call any agent type of this grid; see 'afdg rule list'"
+            );
+        }
+        let known: Vec<_> = self.all.iter().map(|known| known.name.as_str()).collect();
         usage(format!("the grid has no agent type '{}'; it has: {}", name.escape_debug(), listed(&known)))
     }
 
     /// Returns the messages in the files of all agent types.
     pub fn messages(&self) -> impl Iterator<Item = MessageDescriptor> {
-        self.0
+        self.all
             .iter()
             .flat_map(service_of)
             .flat_map(|service| Vec::from_iter(service.parent_pool().all_messages()))
@@ -49,7 +62,7 @@ impl Types {
 
     /// Returns an error if no agent type has a method with this name.
     pub fn have_method(&self, method: &str) -> anyhow::Result<()> {
-        if self.0.iter().any(|known| known.methods.iter().any(|known| known.name == method)) {
+        if self.all.iter().any(|known| known.methods.iter().any(|known| known.name == method)) {
             return Ok(());
         }
         usage(format!(
@@ -296,7 +309,7 @@ pub struct MethodSummary {
 
 /// Returns the methods of a type in the order of its `.proto` file.
 pub fn method_summaries(agent_type: &AgentType) -> anyhow::Result<Vec<MethodSummary>> {
-    let types = Types(vec![agent_type.clone()]);
+    let types = Types { all: vec![agent_type.clone()], hidden_from: None };
     let mut summaries = Vec::new();
     for method in types.service(&agent_type.name)?.methods() {
         let method = Method::new(method);

@@ -2,7 +2,7 @@
 
 use super::report::{Check, Report};
 use crate::{
-    admin::{node_names::label, shifts, status, topology, zones},
+    admin::{node_names::label, rule, shifts, status, topology, zones},
     client::{CallFailure, Client},
     context::Target,
     output::{bytes, entries, grouped},
@@ -35,15 +35,25 @@ const FIND_CAUSE: &str =
 const CHECK_DATA: &str = "Agents of that region may lack data. Check them, and restore a backup if they do.";
 const START_NODES: &str = "Start the missing region nodes, or add new ones.";
 const SPREAD_ZONES: &str = "Give at least three zones a region node that is live and not drained.";
+const CLOSE_GRID: &str = "Add rules for yourself and your clients, and then remove the rules for callers without \
+                          credentials. See 'afdg rule --help'.";
 const MAKE_ROOM: &str = "Enlarge the disk or add nodes. Never delete files in a data folder.";
 
 pub async fn check(target: &Target, timeout: Duration, report: &mut Report) {
     let fetch = async {
         let client = Client::connect_to(&target.endpoint, &target.identity).await?;
-        tokio::try_join!(topology::status(&client), topology::nodes(&client), topology::regions(&client))
+        let found = tokio::try_join!(
+            topology::status(&client),
+            topology::nodes(&client),
+            topology::regions(&client)
+        )?;
+        anyhow::Ok((client, found))
     };
     match tokio::time::timeout(timeout, fetch).await {
-        Ok(Ok((status, nodes, regions))) => {
+        Ok(Ok((client, (status, nodes, regions)))) => {
+            if let Some(openness) = rule::openness(&client, status.format_version).await {
+                report.warning(Check::Access, format!("the grid is {openness}"), CLOSE_GRID);
+            }
             report.ok(Check::Access, "you may observe the cluster");
             check_servers(&status, &nodes, report);
             check_regions(&status, report);

@@ -28,6 +28,7 @@ const CLUSTER_BYTES_MAX: usize = 63;
 
 Set 'tls' in each server's configuration file to the folder with its role,
 such as certs/region-node. Servers read changed certificates within 5 s.
+Only certs/clients/admin has access to a new cluster; see 'afdg rule --help'.
 
 Keep ca.key secret and away from the servers. A company that has its own
 certificate authority, or cert-manager, does not need these commands.")]

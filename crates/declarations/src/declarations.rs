@@ -80,6 +80,14 @@ impl Declarations {
         methods.filter(is_transaction).map(|method| method.name).collect()
     }
 
+    /// Returns the names of the methods that only an access rule with their name covers: internal, subscribing and HTTP
+    /// methods. Their handlers trust the request to come from an agent, a topic or a route.
+    pub fn restricted_methods(agent_type: &str, descriptors: &[u8]) -> BTreeSet<String> {
+        let methods =
+            options::find_service(agent_type, descriptors).into_iter().flat_map(|service| service.methods);
+        methods.filter(is_restricted).map(|method| method.name).collect()
+    }
+
     /// Returns the type's subscriber of a topic.
     pub fn subscriber(&self, topic: &str) -> Option<&Subscriber> {
         self.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
@@ -88,6 +96,13 @@ impl Declarations {
 
 fn is_transaction(method: &Method) -> bool {
     method.options.as_ref().is_some_and(|options| options.transaction)
+}
+
+fn is_restricted(method: &Method) -> bool {
+    let options = method.options.as_ref();
+    options.is_some_and(|options| {
+        options.internal_method || options.subscribe.is_some() || options.http.is_some()
+    })
 }
 
 fn http_routes(methods: &[Method]) -> Result<BTreeMap<String, HttpRoute>, String> {

@@ -96,6 +96,8 @@ pub(crate) struct MethodOptions {
     pub http: Option<HttpOptions>,
     #[prost(bool, tag = "50909")]
     pub transaction: bool,
+    #[prost(bool, tag = "50910")]
+    pub internal_method: bool,
 }
 
 #[derive(Message)]

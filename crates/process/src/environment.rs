@@ -43,6 +43,10 @@ pub const CATALOG_ID: &str = "AFDG_CATALOG_ID";
 /// The pod's index in its StatefulSet, from 0. Used if [`CATALOG_ID`] is not set: the catalog server's id is
 /// the index plus 1.
 pub const POD_INDEX: &str = "AFDG_POD_INDEX";
+/// The identities that may administer a new cluster, separated by commas.
+pub const BOOTSTRAP_ADMINS: &str = "AFDG_BOOTSTRAP_ADMINS";
+/// The identities that may observe a new cluster, separated by commas.
+pub const BOOTSTRAP_OBSERVERS: &str = "AFDG_BOOTSTRAP_OBSERVERS";
 /// Addresses of the catalog servers. In the variable, commas separate them.
 pub const CATALOG: &str = "AFDG_CATALOG";
 /// A region node's name.
@@ -91,7 +95,7 @@ pub const SECRETS: [&str; 5] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, 
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
 /// for the SDKs' tests.
-const KNOWN: [&str; 49] = [
+const KNOWN: [&str; 51] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -112,6 +116,8 @@ const KNOWN: [&str; 49] = [
     TRACES_ENDPOINT,
     CATALOG_ID,
     POD_INDEX,
+    BOOTSTRAP_ADMINS,
+    BOOTSTRAP_OBSERVERS,
     CATALOG,
     NAME,
     ADVERTISE,

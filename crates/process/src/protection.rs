@@ -64,6 +64,11 @@ impl Protection {
         matches!(self, Self::Plaintext | Self::Tls(Folders { clients: Clients::Plaintext, .. }))
     }
 
+    /// Returns `true` if a port at `address` has no TLS, and only programs on the same machine can reach it.
+    pub fn is_plain_loopback(&self, address: &str) -> bool {
+        !matches!(self, Self::Tls(_)) && is_loopback(address)
+    }
+
     /// Checks that the server may listen on `address`, which is the value of the setting `name`.
     pub fn check_listen(
         &self,

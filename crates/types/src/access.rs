@@ -1,6 +1,6 @@
 //! Access rules: who may call which agents, use which topics, and who may administer the cluster.
 //!
-//! Without any rule, everyone may do everything. Once there is a rule, callers may only do what a rule allows.
+//! Callers may only do what a rule allows. An open grid has the rule [`AccessRule::open`].
 
 mod placeholders;
 mod principal;
@@ -8,7 +8,7 @@ mod principal;
 pub use placeholders::{SUBJECT, has_placeholder};
 pub use principal::{CLAIM_PREFIX, Claims, Principal, is_claim_name};
 
-use crate::{apps::check_app_name, topics::check_topic_name};
+use crate::{Feature, apps::check_app_name, topics::check_topic_name};
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
@@ -44,11 +44,11 @@ pub enum Permission {
     Administer,
     /// Read the state of the cluster, the data and activity of all agents, and all topics.
     Observe,
-    /// Call agents and send them messages. With all methods, also list them and read their data.
+    /// Call agents and send them messages. Without a list of methods, also list them and read their data.
     Call {
         /// The agents as `TYPE/KEY`. A final `*` stands for any text.
         agents: String,
-        /// Empty means all methods.
+        /// Empty means all [public](Method::Public) methods.
         methods: BTreeSet<String>,
         /// Maximum number of calls and sends per second, for each caller and extension.
         per_second_max: Option<u32>,
@@ -104,6 +104,37 @@ impl Permission {
     }
 }
 
+/// The method that a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Method<'a> {
+    /// Rules without methods cover it too.
+    Public(&'a str),
+    /// Only a rule that names it covers it.
+    Restricted(&'a str),
+}
+
+impl<'a> Method<'a> {
+    /// Classifies a method by its name, and by the methods that its type restricts. The grid's own methods, such as
+    /// `$complete`, are restricted, except for [`LIST_METHOD`].
+    pub fn of(name: &'a str, restricted: &BTreeSet<String>) -> Self {
+        let is_restricted = restricted.contains(name) || (name.starts_with('$') && name != LIST_METHOD);
+        if is_restricted { Self::Restricted(name) } else { Self::Public(name) }
+    }
+
+    fn is_among(self, methods: &BTreeSet<String>) -> bool {
+        match self {
+            Self::Public(name) => methods.is_empty() || methods.contains(name),
+            Self::Restricted(name) => methods.contains(name),
+        }
+    }
+}
+
+/// Returns `true` if a cluster of this format version is open while it has no rules, as in the release that has created
+/// it. Version 1 is that of a new cluster.
+pub fn is_open_until_upgrade(format_version: u32) -> bool {
+    format_version > 1 && !Feature::ClosedByDefault.is_in(format_version)
+}
+
 /// A way to use a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicUse {
@@ -117,6 +148,16 @@ pub enum TopicUse {
 pub struct InvalidRule(String);
 
 impl AccessRule {
+    /// Returns the rule that lets everyone do everything.
+    pub fn open() -> Self {
+        Self { who: "*".to_owned(), allows: Permission::Administer }
+    }
+
+    /// Returns `true` if the rule lets callers without credentials administer the cluster or read all its data.
+    pub fn opens_grid(&self) -> bool {
+        matches!(self.allows, Permission::Administer | Permission::Observe) && fits(&self.who, ANONYMOUS)
+    }
+
     /// [`AccessRule::check`], and the checks for claims. Those can't be part of a replicated command, whose result must be
     /// the same in all versions.
     pub fn check_new(&self) -> Result<(), InvalidRule> {
@@ -254,6 +295,13 @@ pub enum Target<'a> {
     Prefix(&'a str),
 }
 
+impl<'a> Target<'a> {
+    pub fn agent_type(self) -> &'a str {
+        let (Self::Agent(name) | Self::Prefix(name)) = self;
+        name.split_once('/').map_or(name, |(agent_type, _)| agent_type)
+    }
+}
+
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -322,36 +370,36 @@ impl AccessRules {
 
     pub fn may_administer<'a>(&self, who: impl Into<Principal<'a>>) -> bool {
         let who = who.into();
-        self.is_empty() || self.of(who).any(|(_, allows)| *allows == Permission::Administer)
+        self.of(who).any(|(_, allows)| *allows == Permission::Administer)
     }
 
     pub fn may_observe<'a>(&self, who: impl Into<Principal<'a>>) -> bool {
         let who = who.into();
         let observes = |allows: &Permission| matches!(allows, Permission::Administer | Permission::Observe);
-        self.is_empty() || self.of(who).any(|(_, allows)| observes(allows))
+        self.of(who).any(|(_, allows)| observes(allows))
     }
 
     /// Returns whether a caller may call a method. Of several rules, the most generous one applies.
-    pub fn may_call<'a>(&self, who: impl Into<Principal<'a>>, target: Target<'_>, method: &str) -> Access {
+    pub fn may_call<'a>(
+        &self,
+        who: impl Into<Principal<'a>>,
+        target: Target<'_>,
+        method: Method<'_>,
+    ) -> Access {
         let who = who.into();
         if self.may_administer(who) {
             return Access::Allowed;
         }
-        self.most_generous(who, target, |methods| methods.is_empty() || methods.contains(method))
+        self.most_generous(who, target, method)
     }
 
-    /// Like [`AccessRules::may_call`], but only rules that list the method count.
+    /// Like [`AccessRules::may_call`] for a restricted method, but administrators need a rule that names it too.
     pub fn names_method<'a>(&self, who: impl Into<Principal<'a>>, agent: &str, method: &str) -> Access {
         let who = who.into();
-        self.most_generous(who, Target::Agent(agent), |methods| methods.contains(method))
+        self.most_generous(who, Target::Agent(agent), Method::Restricted(method))
     }
 
-    fn most_generous(
-        &self,
-        who: Principal<'_>,
-        target: Target<'_>,
-        has_method: impl Fn(&BTreeSet<String>) -> bool,
-    ) -> Access {
+    fn most_generous(&self, who: Principal<'_>, target: Target<'_>, method: Method<'_>) -> Access {
         let mut best = Access::Denied;
         let all = self.of(who).flat_map(|(rule, allows)| allows.calls(who).map(move |calls| (rule, calls)));
         for (rule, Calls { agents, methods, per_second_max }) in all {
@@ -359,7 +407,7 @@ impl AccessRules {
                 Target::Agent(agent) => fits(&agents, agent),
                 Target::Prefix(start) => fits_all(&agents, start),
             };
-            if !fits || !has_method(methods) {
+            if !fits || !method.is_among(methods) {
                 continue;
             }
             match (per_second_max, best) {
@@ -371,8 +419,8 @@ impl AccessRules {
         best
     }
 
-    /// Returns whether a caller may read the data of an agent, because the caller observes the cluster or may call all
-    /// methods of the agent.
+    /// Returns whether a caller may read the data of an agent, because the caller observes the cluster or has a rule
+    /// without methods for the agent.
     pub fn may_read<'a>(&self, who: impl Into<Principal<'a>>, agent: &str) -> bool {
         let who = who.into();
         self.may_observe(who)
@@ -383,14 +431,14 @@ impl AccessRules {
     /// unless [`LIST_METHOD`] is one of them.
     pub fn may_list<'a>(&self, who: impl Into<Principal<'a>>, target: Target<'_>) -> bool {
         let who = who.into();
-        self.may_observe(who) || self.may_call(who, target, LIST_METHOD) != Access::Denied
+        self.may_observe(who) || self.may_call(who, target, Method::Public(LIST_METHOD)) != Access::Denied
     }
 
     /// Returns whether a caller may list any agents whose names begin with `start`.
     pub fn may_list_some<'a>(&self, who: impl Into<Principal<'a>>, start: &str) -> bool {
         let who = who.into();
         let lists = |Calls { agents, methods, .. }: Calls<'_>| {
-            fits_some(&agents, start) && (methods.is_empty() || methods.contains(LIST_METHOD))
+            fits_some(&agents, start) && Method::Public(LIST_METHOD).is_among(methods)
         };
         self.may_observe(who) || self.calls_of(who).any(lists)
     }
@@ -404,7 +452,7 @@ impl AccessRules {
             }
             _ => false,
         };
-        self.is_empty() || self.of(who).any(|(_, allows)| uses(allows))
+        self.of(who).any(|(_, allows)| uses(allows))
     }
 
     pub fn may_use_group<'a>(&self, who: impl Into<Principal<'a>>, group: &str) -> bool {
@@ -425,15 +473,12 @@ impl AccessRules {
         let applies = |allows: &Permission| {
             !matches!(allows, Permission::CallOwn { .. }) || allows.calls(who).next().is_some()
         };
-        self.is_empty() || self.of(who).any(|(_, allows)| applies(allows))
+        self.of(who).any(|(_, allows)| applies(allows))
     }
 
     /// Returns whether a caller may know that an agent type exists.
     pub fn may_know<'a>(&self, who: impl Into<Principal<'a>>, agent_type: &str) -> bool {
         let who = who.into();
-        if self.is_empty() {
-            return true;
-        }
         let start = format!("{agent_type}/");
         self.may_observe(who) || self.calls_of(who).any(|calls| fits_some(&calls.agents, &start))
     }
@@ -465,17 +510,40 @@ mod tests {
     }
 
     #[test]
-    fn without_rules_everything_is_allowed_and_with_one_only_what_it_says() {
+    fn only_what_a_rule_says_is_allowed() {
         let none = AccessRules::default();
-        assert!(none.may_administer(ANONYMOUS) && none.may_read(ANONYMOUS, "a.B/c"));
-        assert_eq!(none.may_call(ANONYMOUS, Target::Agent("a.B/c"), "D"), Access::Allowed);
+        assert!(!none.may_anything(ANONYMOUS) && !none.may_read("cert:admin", "a.B/c"));
+        let open = AccessRules::from_iter([(1, AccessRule::open())]);
+        assert!(open.may_administer(ANONYMOUS) && open.may_administer("jwt:ann"));
 
         let one = rules(&[("cert:admin", Permission::Administer)]);
         assert!(one.may_administer("cert:admin") && one.may_observe("cert:admin"));
         for who in [ANONYMOUS, "cert:admin2", "cert:", "token:admin", ""] {
             assert!(!one.may_administer(who) && !one.may_observe(who) && !one.may_know(who, "a.B"), "{who}");
-            assert_eq!(one.may_call(who, Target::Agent("a.B/c"), "D"), Access::Denied, "{who}");
+            assert_eq!(
+                one.may_call(who, Target::Agent("a.B/c"), Method::Public("D")),
+                Access::Denied,
+                "{who}"
+            );
         }
+    }
+
+    #[test]
+    fn a_restricted_method_needs_a_rule_that_names_it() {
+        let rules = rules(&[
+            ("all", call("a.B/*", &[], None)),
+            ("named", call("a.B/*", &["Credit", "$complete"], None)),
+            ("admin", Permission::Administer),
+        ]);
+        let restricted = BTreeSet::from(["Credit".to_owned()]);
+        let allowed = |who| {
+            ["Get", LIST_METHOD, "Credit", "$complete", "$http:Get"].map(|name| {
+                rules.may_call(who, Target::Agent("a.B/c"), Method::of(name, &restricted)) == Access::Allowed
+            })
+        };
+        assert_eq!(allowed("all"), [true, true, false, false, false]);
+        assert_eq!(allowed("named"), [false, false, true, true, false]);
+        assert_eq!(allowed("admin"), [true; 5]);
     }
 
     #[test]
@@ -485,7 +553,7 @@ mod tests {
             ("cert:audit", call("bank.v1.Account/*", &["GetBalance"], None)),
             ("cert:watch", Permission::Observe),
         ]);
-        let may = |who, target, method| rules.may_call(who, target, method) != Access::Denied;
+        let may = |who, target, method| rules.may_call(who, target, Method::Public(method)) != Access::Denied;
         let (own, other) = (Target::Agent("bank.v1.Account/acme-1"), Target::Agent("bank.v1.Account/evil-1"));
         assert!(may("cert:acme-app", own, "Deposit") && !may("cert:acme-app", other, "Deposit"));
         assert!(may("cert:acme-app", Target::Prefix("bank.v1.Account/acme-eu"), "Deposit"));
@@ -559,7 +627,7 @@ mod tests {
             ("cert:x", call("a.B/*", &[], Some(50))),
             ("cert:y", call("a.B/*", &["Get"], None)),
         ]);
-        let of = |who, method| rules.may_call(who, Target::Agent("a.B/c"), method);
+        let of = |who, method| rules.may_call(who, Target::Agent("a.B/c"), Method::Public(method));
         assert_eq!(of(ANONYMOUS, "Get"), Access::Limited { rule: 1, per_second_max: 5 });
         assert_eq!(of("cert:x", "Get"), Access::Limited { rule: 2, per_second_max: 50 });
         assert_eq!(of("cert:y", "Get"), Access::Allowed);

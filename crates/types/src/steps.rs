@@ -47,6 +47,11 @@ pub fn is_note(step: &str) -> bool {
     step.starts_with(NOTE_PREFIX)
 }
 
+/// Returns `true` for the name of a promise's step.
+pub fn is_promise(step: &str) -> bool {
+    step.starts_with(PROMISE_PREFIX)
+}
+
 /// Returns the number of a promise from the name of its step.
 pub fn promise_number(step: &str) -> Option<u16> {
     step.strip_prefix(PROMISE_PREFIX)?.parse().ok()

@@ -38,20 +38,21 @@ peerToken:
   existingSecret: ""
 
 # Who may do what: see "Access rules" in the README. Each installation, upgrade and rollback removes all other rules. An
-# empty list leaves the grid's rules as they are.
+# empty list leaves the grid's rules as they are. A new grid then admits only the chart's own certificates.
 # - {who: "cert:alice", may: admin}
 # - {who: "jwt:*", may: call, agents: "shop.v1.Cart/{subject}", methods: [Add, Get], perSecond: 10}
 # - {who: "token:billing", may: read, names: "orders*"}
 accessRules: []
 
-# With access rules, the chart's jobs, tests and exports need the permission `admin`. Their identity is cert:afdg-client, or that of
+# The chart's jobs, tests and exports need the permission `admin`. Their identity is cert:afdg-client, or that of
 # a token in an existing secret with the key `token`.
 operatorToken:
   existingSecret: ""
 
-# Metrics contain the names of agent types, topics and groups. With an existing secret that has the key `token`, /metrics
-# needs this bearer token, and the pod monitor sends it.
+# Metrics contain the names of agent types, topics and groups. So /metrics needs a bearer token, which the pod monitor
+# sends.
 metricsToken:
+  # Name of a secret with the key `token`. By default, the chart generates one, as for `peerToken`.
   existingSecret: ""
 
 # TLS between the servers and for clients. Servers read changed certificates without a restart.
@@ -182,8 +183,7 @@ extension:
   replicas: 2
   settings: {}
   service:
-    # ClusterIP, NodePort or LoadBalancer. Without access rules, anyone who can connect can call all agents and use the
-    # admin commands: see docs/operate/security.md.
+    # ClusterIP, NodePort or LoadBalancer.
     type: ClusterIP
     annotations: {}
     # For load balancers: networks that may connect, such as 10.0.0.0/8.

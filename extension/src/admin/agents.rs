@@ -70,12 +70,13 @@ impl Agents for AgentsAdmin {
         let caller = self.caller.of(request.extensions());
         let request = request.into_inner();
         let agent = readable(&caller, &request.agent).map_err(|error| of_grid_error(&error))?;
+        let may_complete = caller.access.may_complete(&caller.who, agent.as_str());
         let response =
             inspection::inspect(&self.router, &caller.access.page_tokens, agent, request, until).await;
         let mut response = response.map_err(|error| of_call_error(&error, ""))?;
         self.name_partitions(senders::of_inspection(&mut response));
         if !caller.access.may_observe(&caller.who) {
-            redact::inspection(&mut response, |name| may_see(&caller, name));
+            redact::inspection(&mut response, |name| may_see(&caller, name), may_complete);
         }
         Ok(Response::new(response))
     }

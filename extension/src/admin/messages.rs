@@ -118,7 +118,9 @@ impl Messages for MessagesAdmin {
         name_partitions(&self.router.routes().topics, senders);
         name_release(&self.router.routes().apps, &mut response);
         if !caller.access.may_observe(&caller.who) {
-            redact::description(&mut response, |name| may_see(&caller, name));
+            let agent = response.message.as_ref().map_or("", |message| &message.agent);
+            let may_complete = caller.access.may_complete(&caller.who, agent);
+            redact::description(&mut response, |name| may_see(&caller, name), may_complete);
         }
         Ok(Response::new(response))
     }

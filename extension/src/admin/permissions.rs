@@ -2,7 +2,7 @@
 
 use Permission::{Administer, Deploy, Filtered, Observe};
 
-/// The permission that a method requires, if the cluster has access rules.
+/// The permission that a method requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
     /// Nothing in advance. The method changes nothing, and its handler returns only what the caller may know.

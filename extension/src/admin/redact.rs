@@ -1,10 +1,11 @@
 //! Removes from the reports about an agent what only observers may know.
 //!
 //! A caller that may read an agent must not learn the names of other agents from it. Nor may it learn results and error
-//! texts, which can be meant for their callers alone, or the ids of messages, which are enough to attach to them.
+//! texts, which can be meant for their callers alone, or the ids of messages, which are enough to attach to them. The id
+//! of a promise contains that of its message, so only a caller who may complete the promise gets it.
 
 use afdg_proto::pb::admin::{DescribeMessageResponse, HandledMessage, InspectAgentResponse, MessageSummary};
-use afdg_types::steps::is_step;
+use afdg_types::steps::{is_promise, is_step, promise_step};
 
 /// `may_see` tells whether the caller may know that an agent exists.
 pub(super) fn history(messages: &mut [HandledMessage], may_see: impl Fn(&str) -> bool) {
@@ -14,8 +15,18 @@ pub(super) fn history(messages: &mut [HandledMessage], may_see: impl Fn(&str) ->
     }
 }
 
-/// Keeps the agent's promises, which the caller may complete.
-pub(super) fn inspection(agent: &mut InspectAgentResponse, may_see: impl Fn(&str) -> bool) {
+pub(super) fn inspection(
+    agent: &mut InspectAgentResponse,
+    may_see: impl Fn(&str) -> bool,
+    may_complete: bool,
+) {
+    if !may_complete {
+        (agent.promises, agent.next_promises_token) = Default::default();
+        let calls = agent.turn.iter_mut().flat_map(|turn| &mut turn.calls);
+        for call in calls.filter(|call| is_promise(&call.method)) {
+            call.method = promise_step("(hidden)");
+        }
+    }
     if let Some(turn) = &mut agent.turn {
         turn.message_id.clear();
         hide(&mut turn.sender, &may_see);
@@ -46,8 +57,14 @@ pub(super) fn summary(message: &mut MessageSummary, may_see: impl Fn(&str) -> bo
     }
 }
 
-/// Keeps the promises, like [`inspection`].
-pub(super) fn description(found: &mut DescribeMessageResponse, may_see: impl Fn(&str) -> bool) {
+pub(super) fn description(
+    found: &mut DescribeMessageResponse,
+    may_see: impl Fn(&str) -> bool,
+    may_complete: bool,
+) {
+    if !may_complete {
+        found.promises.clear();
+    }
     (found.request, found.response, found.caller, found.letter) = Default::default();
     if let Some(message) = &mut found.message {
         summary(message, &may_see);
@@ -72,7 +89,9 @@ fn hide(agent: &mut String, may_see: &impl Fn(&str) -> bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use afdg_proto::pb::admin::{FailingSend, QueuedMessage, RunningTurn, TimelineEvent, WaitedCall};
+    use afdg_proto::pb::admin::{
+        CompletablePromise, FailingSend, OpenPromise, QueuedMessage, RunningTurn, TimelineEvent, WaitedCall,
+    };
 
     #[test]
     fn a_description_has_no_ids_texts_or_data_and_names_only_agents_that_the_caller_may_see() {
@@ -103,9 +122,10 @@ mod tests {
             caller: text(),
             events: vec![event],
             letter: text(),
+            promises: vec![CompletablePromise { id: text(), ..Default::default() }],
             ..Default::default()
         };
-        description(&mut found, |name| name == "a.B/own");
+        description(&mut found, |name| name == "a.B/own", false);
         let shown = format!("{found:?}");
         assert!(shown.contains("a.B/own") && !shown.contains("secret"), "{shown}");
     }
@@ -114,7 +134,8 @@ mod tests {
     fn an_inspection_names_only_agents_that_the_caller_may_see() {
         let redacted = |other: &str| {
             let (other, id) = (|| other.to_owned(), || "secret id".to_owned());
-            let calls = vec![WaitedCall { callee: other(), message_id: id(), ..Default::default() }];
+            let promise = WaitedCall { method: promise_step(id()), ..Default::default() };
+            let calls = vec![WaitedCall { callee: other(), message_id: id(), ..Default::default() }, promise];
             let error = "secret text".to_owned();
             let failing = FailingSend {
                 sender: other(),
@@ -127,9 +148,10 @@ mod tests {
                 turn: Some(RunningTurn { sender: other(), message_id: id(), calls, ..Default::default() }),
                 next: vec![QueuedMessage { sender: other(), message_id: id(), ..Default::default() }],
                 failing: vec![failing],
+                promises: vec![OpenPromise { id: id(), message_id: id(), ..Default::default() }],
                 ..Default::default()
             };
-            inspection(&mut agent, |name| name == "a.B/own");
+            inspection(&mut agent, |name| name == "a.B/own", false);
             format!("{agent:?}")
         };
         assert!(!redacted("a.B/secret").contains("secret"));

@@ -1,13 +1,17 @@
 //! `grpc.health.v1`: reports `SERVING` once calls can succeed, until the server begins to stop.
 //!
 //! Every agent type in the routes is also a service name with the status of the whole server, since some
-//! clients check the service that they call.
+//! clients check the service that they call. Checks need no credentials, so a name that anonymous callers may not know
+//! gets that status whether or not the type exists.
 
-use crate::grpc::{encodings::ENCODINGS, gateway::built_in};
+use crate::{
+    grpc::{encodings::ENCODINGS, gateway::built_in},
+    rules,
+};
 use afdg_catalog_client::Routes;
 use afdg_proto::status::of_grid_error;
 use afdg_router::Router;
-use afdg_types::{GridError, Reason, limits::GRPC_MESSAGE_BYTES_MAX};
+use afdg_types::{GridError, Reason, access::ANONYMOUS, limits::GRPC_MESSAGE_BYTES_MAX};
 use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use std::{convert::Infallible, sync::Arc};
 use tokio::sync::watch;
@@ -27,12 +31,13 @@ const REQUEST_BYTES_MAX: usize = 4 * 1024;
 #[derive(Clone)]
 pub(crate) struct Health {
     routes: watch::Receiver<Arc<Routes>>,
+    is_open_without_rules: bool,
     stopping: watch::Sender<bool>,
 }
 
 impl Health {
-    pub(crate) fn new(router: &Router) -> Self {
-        Self { routes: router.watch_routes(), stopping: watch::Sender::new(false) }
+    pub(crate) fn new(router: &Router, is_open_without_rules: bool) -> Self {
+        Self { routes: router.watch_routes(), is_open_without_rules, stopping: watch::Sender::new(false) }
     }
 
     pub(crate) fn service(&self) -> HealthService {
@@ -55,7 +60,8 @@ impl Health {
         let routes = self.routes.borrow();
         // Without the catalog the last routes stay valid, and calls continue with them.
         let serves = routes.ready && !*self.stopping.borrow();
-        let is_known = NAMES.contains(&name) || routes.types.contains_key(name);
+        let is_hidden = !rules::in_force(&routes, self.is_open_without_rules).may_know(ANONYMOUS, name);
+        let is_known = is_hidden || NAMES.contains(&name) || routes.types.contains_key(name);
         is_known.then_some(if serves { ServingStatus::Serving } else { ServingStatus::NotServing })
     }
 }

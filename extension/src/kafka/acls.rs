@@ -29,13 +29,13 @@ const WILDCARD: &str = "*";
 pub(super) fn describe(port: &KafkaPort, who: &Who, filter: &DescribeAclsRequest) -> DescribeAclsResponse {
     let refuse =
         |error, text| DescribeAclsResponse { error, error_message: Some(text), ..Default::default() };
+    if let Err(error) = port.access.check_observe(who) {
+        return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, error.message);
+    }
     let routes = port.router.routes();
     if routes.rules.is_empty() {
         // An empty list would mean that nobody may do anything.
         return refuse(ErrorCode::SECURITY_DISABLED, "the cluster has no access rules".to_owned());
-    }
-    if let Err(error) = port.access.check_observe(who) {
-        return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, error.message);
     }
     let mut resources = BTreeMap::<_, Vec<Acl>>::new();
     for (_, rule) in routes.rules.iter() {

@@ -223,20 +223,31 @@ pub fn resolve(
             format!("must be at least {MEMORY_BYTES_MIN} (512 MiB), so that the largest requests fit");
         return settings.invalid("memory_bytes", problem);
     }
+    let name = settings.value("name", file.name, Some(environment::NAME), Some("extension".to_owned()))?;
+    let console = console(file.console_listen, file.console_hosts, &process, settings)?;
+    let http = http(file.http_listen, file.http_origins, file.http_hosts, &process, settings)?;
+    let kafka = kafka(
+        file.kafka_listen,
+        file.kafka_advertise,
+        file.kafka_brokers,
+        file.kafka_create_topics,
+        &process,
+        settings,
+    )?;
+    let ports = [
+        Some(&listen),
+        console.as_ref().map(|port| &port.listen),
+        http.as_ref().map(|port| &port.listen),
+        kafka.as_ref().map(|port| &port.listen),
+    ];
     let config = ExtensionConfig {
-        name: settings.value("name", file.name, Some(environment::NAME), Some("extension".to_owned()))?,
+        is_open_without_rules: ports.iter().flatten().all(|port| process.protection.is_plain_loopback(port)),
+        name,
         listen,
         health_listen: process.health_listen.clone(),
-        console: console(file.console_listen, file.console_hosts, &process, settings)?,
-        http: http(file.http_listen, file.http_origins, file.http_hosts, &process, settings)?,
-        kafka: kafka(
-            file.kafka_listen,
-            file.kafka_advertise,
-            file.kafka_brokers,
-            file.kafka_create_topics,
-            &process,
-            settings,
-        )?,
+        console,
+        http,
+        kafka,
         catalog_addresses: settings.value("catalog", file.catalog, Some(environment::CATALOG), None)?,
         tokens: tokens(file.tokens, file.jwt, &process.protection, settings)?,
         peer_token: peer_token(file.peer_token, file.peer_token_accepted, settings)?,

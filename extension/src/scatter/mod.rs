@@ -116,6 +116,8 @@ impl Scatters {
         check_access()?;
         caller.access.check_call(&caller.who, Target::Prefix(&agents), &request.method)?;
         let mut plan = Plan::new(&caller.router, request, conditions, transport_deadline).await?;
+        // The type, and so the method's restriction, may have arrived after the first check.
+        check_access()?;
         let (span, origin) = caller.start_span(&plan.start.r#type, &plan.start.method)?;
         plan.start.origin = afdg_proto::origin::to_wire(&origin);
         // One page is queued while the next one is prepared.

@@ -151,6 +151,7 @@ impl DevGrid {
                 catalog_addresses: layout.catalogs.clone(),
                 peer_token: token.clone(),
                 tokens: options.tokens.clone(),
+                is_open_without_rules: true,
             };
             let own_world = world_of(&world, &options, "extension-1");
             let extension = ExtensionServer::start(config, own_world).await;
@@ -437,6 +438,7 @@ impl DevGrid {
                 replicas: if nodes >= usize::from(REPLICAS) { REPLICAS } else { 1 },
                 nodes: u32::try_from(nodes).unwrap_or(u32::MAX),
             },
+            access: Default::default(),
             rebuild: None,
             lease_ms: CatalogConfig::LEASE_MS_DEFAULT,
             dead_after_ms: CatalogConfig::DEAD_AFTER_MS_DEFAULT,

@@ -10,7 +10,7 @@ use afdg_region_machine::table::{
 };
 use afdg_region_machine::{op::ForgetFinished, table::finished};
 use afdg_types::{
-    MessageId, Rows, RowsError, TypeLimit, TypeLimits,
+    MessageId, MessageIdKind, Rows, RowsError, TypeLimit, TypeLimits,
     planted::{Bug, planted},
 };
 use std::collections::BTreeMap;

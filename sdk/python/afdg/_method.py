@@ -45,6 +45,7 @@ class Options:
     subscribe: Subscribe | None
     http: Http | None
     transaction: bool
+    internal: bool
 
 
 @overload
@@ -55,6 +56,7 @@ def method(
     name: str | None = None,
     read_only: bool = False,
     transaction: bool = False,
+    internal: bool = False,
     subscribe: str | Subscribe | None = None,
     http: Http | None = None,
 ) -> Callable[[F], F]: ...
@@ -65,6 +67,7 @@ def method(
     name: str | None = None,
     read_only: bool = False,
     transaction: bool = False,
+    internal: bool = False,
     subscribe: str | Subscribe | None = None,
     http: Http | None = None,
 ) -> Any:
@@ -73,11 +76,12 @@ def method(
     The parameters are the request's fields. A result that is no structure is the response's field `value`.
     The method streams if it returns `Updates`. `name` defaults to the function's name in PascalCase.
     With `transaction`, the effects of the handler and of all that it calls are committed together.
+    An `internal` method is for agents and administrators. Other clients need an access rule that names it.
     """
     if http is not None and (not isinstance(http, Http) or isinstance(http.headers, str)):
         raise DeclarationError('afdg.method takes http as in http=afdg.Http(headers=["stripe-signature"])')
     subscribe = Subscribe(subscribe) if isinstance(subscribe, str) else subscribe
-    options = Options(name, read_only, subscribe, http, transaction)
+    options = Options(name, read_only, subscribe, http, transaction, internal)
 
     def mark(function: Any) -> Any:
         if not callable(function):
@@ -134,6 +138,7 @@ class Method:
             "read_only": self.options.read_only or self.streams,
             "streams": self.streams,
             "transaction": self.options.transaction,
+            "internal": self.options.internal,
         }
         if subscribe := self.options.subscribe:
             options = {name: getattr(subscribe, name) for name in ("topic", "format", "id_header", "key")}

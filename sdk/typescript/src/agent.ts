@@ -26,6 +26,8 @@ export interface MethodOptions {
   readOnly?: boolean;
   /** The effects of the handler and of all that it calls are committed together, or not at all. */
   transaction?: boolean;
+  /** The method is for agents and administrators. Other clients need an access rule that names it. */
+  internal?: boolean;
   /** The method is read-only, and its handler returns `Updates`. */
   stream?: boolean;
   subscribe?: Subscription;
@@ -175,7 +177,7 @@ const TYPES = Symbol.for("afdg.types");
 
 const METHOD_OPTIONS = [
   ...["request", "response", "name", "doc"],
-  ...["readOnly", "transaction", "stream", "subscribe", "http"],
+  ...["readOnly", "transaction", "internal", "stream", "subscribe", "http"],
 ];
 const HTTP_OPTIONS = ["headers", "idHeader", "idField", "bodyBytesMax", "waitMs"];
 const SUBSCRIPTION_OPTIONS = ["topic", "format", "from", "idHeader", "key"];

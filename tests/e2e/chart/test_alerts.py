@@ -14,14 +14,13 @@ import urllib.request
 import pytest
 import yaml
 
-from support.chart import render
+from support.chart import WITHOUT_TLS, render
 from support.ports import free_address
 from support.servers import QuietHandler, serve
 from support.tools import ROOT
 from support.waiting import wait_until
 
-VALUES = {
-    "tls": {"mode": "off"},
+VALUES = WITHOUT_TLS | {
     "podMonitor": {"alerts": True},
     "backup": {"enabled": True, "existingClaim": "backups"},
 }
@@ -115,7 +114,7 @@ def query(address, expression):
 
 
 def dashboard_targets():
-    documents = render(values={"tls": {"mode": "off"}, "podMonitor": {"dashboard": True}})
+    documents = render(values=WITHOUT_TLS | {"podMonitor": {"dashboard": True}})
     [text] = [one["data"]["afdg.json"] for one in documents if one["metadata"]["name"] == "afdg-dashboard"]
     return [target for panel in json.loads(text)["panels"] for target in panel["targets"]]
 

@@ -19,7 +19,7 @@ KINDS = {
     "policy/v1": ["PodDisruptionBudget"],
 }
 # These need no further kinds, and no time to generate certificates.
-VALUES = "tls.mode=off,networkPolicy.enabled=false"
+VALUES = "tls.mode=off,networkPolicy.enabled=false,accessRules[0].who=*,accessRules[0].may=admin"
 
 
 class Cluster(http.server.HTTPServer):

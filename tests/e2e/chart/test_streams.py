@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from support.chart import EVERYTHING, render
+from support.chart import EVERYTHING, OPEN, WITHOUT_TLS, render
 from support.manifests import pod_spec
 from support.tools import ROOT
 
@@ -32,7 +32,7 @@ def properties_of(found):
 
 def test_the_workers_have_the_shipped_properties():
     shipped = parse((ROOT / "deploy/connect/worker.properties").read_text())
-    assert properties_of(documents(tls={"mode": "off"})) == shipped | {
+    assert properties_of(documents(**WITHOUT_TLS)) == shipped | {
         "bootstrap.servers": "afdg-extension.grid.svc:9092",
         "listeners": "http://:8083",
         "rest.advertised.host.name": "${env:WORKER_HOST}",
@@ -53,7 +53,7 @@ def test_properties_can_be_changed_and_removed():
     [(True, "", "SSL"), (True, "token", "SASL_SSL"), (False, "token", "SASL_PLAINTEXT")],
 )
 def test_all_clients_of_a_worker_have_its_identity(uses_tls, token, protocol):
-    found = documents({"tokenSecret": token}, tls={"mode": "secrets", "clients": uses_tls})
+    found = documents({"tokenSecret": token}, tls={"mode": "secrets", "clients": uses_tls}, **OPEN)
     properties = properties_of(found)
     for client in CLIENTS:
         assert properties[f"{client}security.protocol"] == protocol

@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from support.chart import EVERYTHING, render
+from support.chart import BEHIND_A_PROXY, EVERYTHING, OPEN, Refused, render
 from support.manifests import Manifests, pod_spec, pod_template
 
 pytestmark = pytest.mark.usefixtures("helm")
@@ -146,7 +146,7 @@ def test_the_certificate_of_extensions_names_each_of_their_services():
     ],
 )
 def test_commands_in_every_pod_find_the_grid(tls, scheme):
-    for document in of_kind({"tls": tls}, "StatefulSet", "Deployment", "Job", "Pod").values():
+    for document in of_kind(OPEN | {"tls": tls}, "StatefulSet", "Deployment", "Job", "Pod").values():
         variables = {one["name"]: one.get("value") for one in pod_spec(document)["containers"][0]["env"]}
         assert variables["AFDG_ENDPOINT"] == f"{scheme}://afdg-extension:7400"
         # With this variable, a command uses TLS whatever the scheme.
@@ -180,6 +180,30 @@ def test_declared_rules_are_in_place_before_a_restore():
     assert restore.startswith("restore") and restore.endswith("--backup the-id --skip-rules")
     assert hooks(EVERYTHING, "post-rollback") == [rules]
     assert "--skip-rules" not in hooks(EVERYTHING | {"accessRules": []}, "post-install")[-1]
+
+
+def first_rules(values):
+    [server] = pod_spec(of_kind(values, "StatefulSet")["afdg-catalog"])["containers"]
+    return [one["value"].split(",") for one in server["env"] if one["name"].startswith("AFDG_BOOTSTRAP_")]
+
+
+def test_a_new_grid_admits_only_those_who_have_to_start_it():
+    servers = [f"cert:{role}.afdg-grid.afdg.internal" for role in ["catalog", "region-node", "extension"]]
+    assert first_rules({"accessRules": [{"who": "cert:ann", "may": "admin"}]}) == [
+        ["cert:afdg-client"],
+        servers,
+    ]
+    assert first_rules(BEHIND_A_PROXY) == [["token:jobs"]]
+    with pytest.raises(Refused, match="nobody could administer the grid"):
+        first_rules({"tls": {"mode": "off"}})
+
+
+def test_metrics_need_a_generated_token():
+    for workload in of_kind({}, "StatefulSet", "Deployment").values():
+        variables = {one["name"]: one for one in pod_spec(workload)["containers"][0]["env"]}
+        secret = variables["AFDG_METRICS_TOKEN"]["valueFrom"]["secretKeyRef"]
+        assert secret == {"name": "afdg-metrics-token", "key": "token"}
+    assert of_kind({}, "Secret")["afdg-metrics-token"]["data"]["token"]
 
 
 def test_declared_rules_include_those_of_the_charts_own_pods():

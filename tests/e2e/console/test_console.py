@@ -380,8 +380,8 @@ def old_data_is_marked(console):
 
 
 def access_rules_apply(console):
-    for rule in [["cert:admin", "admin"], ["token:tenant", "call", ALICE]]:
-        console.grid.output("rule", "add", *rule, "--reason", "a test")
+    console.grid.output("rule", "add", "token:tenant", "call", ALICE, "--reason", "a test")
+    console.grid.output("rule", "remove", "2", "--reason", "a test")
     shows(console.card("Region nodes"), "Not allowed: you are 'anonymous'")
     expect(console.card("Region nodes")).not_to_contain_text("node-1")
     wait_until(
@@ -518,6 +518,7 @@ def open_console(afdg, chromium, node):
         grid.commands[name][:3] = node
     (grid.folder / "tokens").write_text(f"tenant {hashlib.sha256(TOKEN.encode()).hexdigest()}\n")
     with grid, chromium.new_context(ignore_https_errors=True) as context:
+        grid.repeat("rule", "add", "anonymous", "admin", "--reason=the browser has no certificate")
         yield Console(context.new_page(), grid)
 
 

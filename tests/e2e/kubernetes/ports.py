@@ -1,5 +1,6 @@
 """Stock clients of the extensions' optional ports: kcat in a pod, and curl through a forwarded port."""
 
+import base64
 import json
 
 from . import documents, images
@@ -25,9 +26,18 @@ def check_console(grid: HelmRelease) -> None:
     with grid.port_forward(documents.code("docs/operate/tools.md", "port-forward")):
         page = grid.cluster.run(*curl, "https://localhost:7480")
         url = "https://localhost:7480/api/afdg.admin.v1.Cluster/ListNodes"
-        response = json.loads(grid.cluster.run(*curl, "--json", "{}", url))
+        assert grid.cluster.attempt(*curl, "--json", "{}", url).returncode != 0
+        response = json.loads(grid.cluster.run(*curl, *_certificate(grid), "--json", "{}", url))
     assert "<title>AFDG" in page
     assert "afdg-region-node-0" in {node["name"] for node in response["nodes"]}
+
+
+def _certificate(grid: HelmRelease) -> list[str]:
+    """Saves the certificate of the chart's client, and returns the options with which curl presents it."""
+    data = grid.get("secret", "afdg-tls-client")["data"]
+    file = grid.cluster.folder / "client.pem"
+    file.write_bytes(b"\n".join(base64.b64decode(data[name]) for name in ["tls.crt", "tls.key"]))
+    return ["--cert", str(file)]
 
 
 def _kcat(grid: HelmRelease, *arguments: str, stdin: str = "") -> str:
@@ -35,6 +45,8 @@ def _kcat(grid: HelmRelease, *arguments: str, stdin: str = "") -> str:
     grid.start_client("kcat", images.KCAT)
     broker = ["-b", "afdg-extension:9092", "-m", "60", "-t", TOPIC]
     tls = ["-X", "security.protocol=SSL", "-X", f"ssl.ca.location={CLIENT_TLS}/ca.crt"]
+    tls += ["-X", f"ssl.certificate.location={CLIENT_TLS}/tls.crt"]
+    tls += ["-X", f"ssl.key.location={CLIENT_TLS}/tls.key"]
     # This version of librdkafka does not check the name by default.
     tls += ["-X", "ssl.endpoint.identification.algorithm=https"]
     return grid.kubectl("exec", "--stdin", "kcat", "--", "kcat", *broker, *tls, *arguments, stdin=stdin)

@@ -18,7 +18,7 @@ def test_the_commands_of_the_docs_install_a_working_grid(grid: HelmRelease, page
     assert re.findall(r"Phase: +(\w+)", output) == ["Succeeded", "Succeeded"]
     assert {restarts for _, restarts in grid.servers().values()} == {0}
 
-    notes = grid.helm("get", "notes", NAME).partition("To connect from this machine:")[2]
+    notes = grid.helm("get", "notes", NAME).partition("as the chart's administrator:")[2]
     forward, _, commands = notes.strip().partition("\n\n")[0].partition(" &\n")
     with grid.port_forward(forward):
         assert '"500"' in grid.cluster.shell(commands)

@@ -25,8 +25,7 @@ CONNECTOR = {
 def test_a_file_goes_through_workers_and_an_export_to_a_volume(grid: HelmRelease) -> None:
     grid.set_values({"extension": {"kafka": {"enabled": True}}})
     grid.install()
-    for identity in ["cert:afdg-client", "cert:afdg-connect"]:
-        grid.afdg("rule", "add", identity, "admin", "--reason=helm")
+    grid.afdg("rule", "add", "cert:afdg-connect", "admin", "--reason=helm")
 
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     metadata = {"name": "archive", "namespace": NAMESPACE}

@@ -48,8 +48,9 @@ class Compose:
         else:
             assert verb in ["kill", "down"], command
         if "--wait" in words:
-            _, *check = model["services"]["extension"]["healthcheck"]["test"]
-            env = {"PATH": self._path, "AFDG_ENDPOINT": f"{self._host}:7400"}
+            extension = model["services"]["extension"]
+            _, *check = extension["healthcheck"]["test"]
+            env = extension["environment"] | {"PATH": self._path, "AFDG_ENDPOINT": f"{self._host}:7400"}
             wait_until("the extension is healthy", lambda: subprocess.run(check, env=env).returncode == 0)
 
     def _stop(self, names: list[str], how: signal.Signals) -> None:

@@ -11,7 +11,7 @@ from connect_cases.commands import curl, run
 
 from manual import client_tools
 from support import manual
-from support.grid import REASON, Grid
+from support.grid import Grid
 from support.tokens import accept_tokens
 from support.tools import CACHE, ROOT
 
@@ -246,10 +246,9 @@ def test_a_rule_limits_the_tools(afdg, scratch, fastmcp):
 
     with grid:
         grid.wait_for_newest_format()
-        grid.output("rule", "add", "cert:admin", "admin", REASON)
         grid.output(*shlex.split(rule.replace("\\\n", ""))[1:])
-        grid.wait("the first rule applies", lambda: status_for("max") == "403")
-        grid.wait("the second rule applies", lambda: status_for("mia") == "200")
+        grid.wait("the rule applies", lambda: status_for("mia") == "200")
+        assert status_for("max") == "403"
 
         server = scratch / "bank_tools.py"
         program = program_of(MCP, "python", server.name)

@@ -10,6 +10,7 @@ from support import manual
 from support.manifests import region_node_container
 
 PAYMENT = "docs/guides/payment.md"
+LOCAL_RULE, WEBHOOK_RULE = manual.commands(PAYMENT)[:2]
 IMPORTS = {"python": "import payment", "typescript": 'export * from "./payment.js";'}
 each_language = pytest.mark.parametrize("language", list(IMPORTS))
 
@@ -39,8 +40,8 @@ def start_payment(reader):
     reader.take(Step("afdg call payment.v1.Order/17 Get", '{"state": "waiting", ...'))
 
 
-def finish_payment(reader):
-    for rule in manual.commands(PAYMENT)[:2]:
+def finish_payment(reader, rules):
+    for rule in rules:
         reader.take(Step(rule.text, "..."))
     # The extension applies a rule within seconds, and the provider repeats its webhook.
     reader.take(
@@ -57,7 +58,7 @@ def test_the_compose_file(afdg, scratch, language):
     (reader.folder / ".env").write_text(
         "\ufeffPROVIDER_URL=http://127.0.0.1:8100\r\n\r\nWEBHOOK_SECRET='test'"
     )
-    with pytest.raises(Exception, match="the servers need a secret"):
+    with pytest.raises(Exception, match="in the file .env, as README.md shows"):
         read_model(reader.folder)
     compose = Compose(reader.folder, reader.host, reader.path)
     for line in manual.commands("docs/operate/compose.md"):
@@ -75,7 +76,8 @@ def test_the_compose_file(afdg, scratch, language):
     reader.take(
         Step("afdg call shop.v1.Cart/alice Get", '{"items": [{"product": "pad", ..."pen", "units": "2"}]}')
     )
-    finish_payment(reader)
+    reader.take(Step("! AFDG_TOKEN= afdg call shop.v1.Cart/alice Get", "...you are 'anonymous'..."))
+    finish_payment(reader, [WEBHOOK_RULE])
     reader.take(Step("curl -sf -o /dev/null 127.0.0.1:7480", ""))
     reader.take(
         Step(
@@ -86,7 +88,7 @@ def test_the_compose_file(afdg, scratch, language):
 
 def test_the_compose_file_of_a_project_in_rust(afdg, scratch):
     run(afdg, "new", scratch / "shop", "--path", manual.ROOT)
-    (scratch / "shop/.env").write_text("AFDG_PEER_TOKEN=test\n")
+    (scratch / "shop/.env").write_text("AFDG_PEER_TOKEN=test\n" + run(afdg, "token", "admin", "--env"))
     services = read_model(scratch / "shop")["services"]
     assert services["node-1"]["build"]["additional_contexts"] == {"afdg": str(manual.ROOT)}
     assert f" AS {services['extension']['build']['target']}\n" in (scratch / "shop/Dockerfile").read_text()
@@ -99,7 +101,7 @@ def test_three_nodes_on_one_machine(afdg, scratch, language):
     script = "".join(manual.blocks("docs/operate/machines.md", "bash"))
     reader.take(Step(f"{{ {script} }} > cluster.log 2>&1", ""))
     start_payment(reader)
-    finish_payment(reader)
+    finish_payment(reader, [LOCAL_RULE, WEBHOOK_RULE])
 
 
 def test_the_values_for_secrets_keep_the_charts_variables(helm):

@@ -33,9 +33,9 @@ def configurations(arguments, collector):
 
 def add_rules(grid):
     """Adds 100 rules. The one for the measuring client is the last."""
-    own = ["cert:admin", "admin"]
     tenants = [[f"cert:tenant-{number}", "call", f"counter.v1.Counter/{number}-*"] for number in range(99)]
-    for rule in [own, *tenants, own]:
+    # It replaces the first rule, and so has to differ from it.
+    for rule in [*tenants, ["cert:admin*", "admin"]]:
         grid.output("rule", "add", *rule, "--reason=measurement")
     grid.output("rule", "remove", "1", "--reason=measurement")
 

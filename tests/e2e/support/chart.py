@@ -51,6 +51,7 @@ EVERYTHING = {
             "log_format": "json",
             "lease_ms": 3000,
             "dead_after_ms": 90_000,
+            "add_admin": "cert:a",
             "rebuild": {"nodes": ["n-0:7300"], "lost_nodes": ["n-1"], "admin": "cert:a", "keep_rules": True},
             "drain_ms_max": 5000,
             "timing": {"heartbeat_ms": 200, "election_min_ms": 900, "election_max_ms": 1500},
@@ -183,7 +184,11 @@ EVERYTHING = {
     "enabled": True,
 }
 
-OWN_AGENTS = {"regionNode": {"image": {"repository": "shop/agents", "tag": "1.4"}}, "tls": {"mode": "off"}}
+# Without TLS for clients, a grid needs a rule for its administrators.
+OPEN = {"accessRules": [{"who": "*", "may": "admin"}]}
+WITHOUT_TLS = OPEN | {"tls": {"mode": "off"}}
+
+OWN_AGENTS = WITHOUT_TLS | {"regionNode": {"image": {"repository": "shop/agents", "tag": "1.4"}}}
 
 APPS = {
     "regionNode": {
@@ -198,6 +203,8 @@ PYTHON_AGENTS = OWN_AGENTS | {
 
 BEHIND_A_PROXY = {
     "tls": {"mode": "secrets", "clients": False},
+    "accessRules": [{"who": "token:jobs", "may": "admin"}],
+    "operatorToken": {"existingSecret": "operator"},
     "backup": {"enabled": True, "existingClaim": "backups"},
 }
 

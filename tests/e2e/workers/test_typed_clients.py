@@ -1,5 +1,6 @@
 """The typed clients against a cluster with TLS, in which a token expires and extensions are killed."""
 
+import functools
 import ssl
 import subprocess
 from pathlib import Path
@@ -7,7 +8,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from support.grid import SERVERS, Grid
+from support.grid import REASON, SERVERS, Grid
 from support.tokens import accept_jwts, jwt
 from workers.project import LANGUAGES, Project
 
@@ -33,6 +34,9 @@ def test_a_typed_client_outlasts_its_token_and_its_extension(
     command = [*runtime, user, *(f"https://{address}" for address in grid.http.values())]
     with grid:
         grid.wait_for_newest_format()
+        grid.output("rule", "add", "jwt:ann", "admin", REASON)
+        for extension in grid.of_role("extension"):
+            grid.wait("the rule applies", functools.partial(is_admitted, grid, extension))
         process = grid.spawn(
             "user", command, cwd=project.folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
@@ -58,7 +62,15 @@ def answer(grid: Grid, request: str, last_token: str) -> str:
     return jwt(3_600 if request == "token" else EXPIRY_SECONDS - LEEWAY_SECONDS)
 
 
+def is_admitted(grid: Grid, extension: str) -> bool:
+    return bool(describe(grid, extension, jwt(3_600)).json()["paths"].get("/counter.v1.Counter/Get"))
+
+
 def is_refused(grid: Grid, token: str) -> bool:
-    url, headers = f"https://{grid.http['extension']}/openapi.json", {"authorization": f"Bearer {token}"}
+    return describe(grid, "extension", token).status_code == 401
+
+
+def describe(grid: Grid, extension: str, token: str) -> httpx.Response:
+    url, headers = f"https://{grid.http[extension]}/openapi.json", {"authorization": f"Bearer {token}"}
     trust = ssl.create_default_context(cafile=grid.admin / "ca.crt")
-    return httpx.get(url, headers=headers, verify=trust, trust_env=False, timeout=30).status_code == 401
+    return httpx.get(url, headers=headers, verify=trust, trust_env=False, timeout=30)

@@ -150,6 +150,7 @@ fn catalog(id: u64, directory: Directory, plan: Arc<Plan>, settings: RepairSetti
             advertise: None,
             peer_token: token(),
             bootstrap: Bootstrap { regions, replicas: 3, nodes: FIRST_NODES as u32 },
+            access: Default::default(),
             rebuild: settings.lost_nodes().map(|lost_nodes| RebuildConfig {
                 nodes: (CATALOGS..CATALOGS + FIRST_NODES).map(|number| directory.address(number)).collect(),
                 lost_nodes,
@@ -233,6 +234,7 @@ fn region_node(
 fn extension(name: String, number: usize, directory: Directory, plan: Arc<Plan>) -> Program {
     Box::new(move |Process { world, phase, stop, .. }| -> Main {
         let config = ExtensionConfig {
+            is_open_without_rules: true,
             drain_delay: std::time::Duration::ZERO,
             memory_bytes: afdg_extension::MEMORY_BYTES_DEFAULT,
             name: name.clone(),

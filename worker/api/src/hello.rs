@@ -203,6 +203,8 @@ pub struct MethodShape {
     pub read_only: bool,
     pub streams: bool,
     pub transaction: bool,
+    /// The option `internal_method`.
+    pub internal: bool,
     /// The request is then the record's own message, or the one named `afdg.Record`.
     pub subscribe: Option<SubscribeShape>,
     /// The request is then the message named `afdg.HttpRequest`, and the response `afdg.HttpResponse`.

@@ -52,7 +52,9 @@ impl ChangeRules {
                 format!("remove rule {number}: {removed}")
             }
         };
-        if !state.rules.may_administer(&self.identity) {
+        // Earlier releases have logged removals of the last rule, which have opened the cluster.
+        let has_opened = state.rules.is_empty() && !state.has(Feature::ClosedByDefault);
+        if !has_opened && !state.rules.may_administer(&self.identity) {
             return Err(Refusal::LocksOut { identity: self.identity });
         }
         state.audit(AuditRecord { index, at_ms: self.at_ms, actor: self.actor, reason: self.reason, action });

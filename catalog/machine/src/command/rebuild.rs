@@ -77,8 +77,7 @@ impl Rebuild {
             state.rules.iter().map(|(number, _)| number).filter(|_| !self.keep_rules).collect();
         let removed = numbers.into_iter().filter_map(|number| state.rules.remove(number));
         let removed: Vec<String> = removed.map(|rule| rule.to_string()).collect();
-        // Without any rule, everyone would have access.
-        if state.rules.is_empty() || !state.rules.may_administer(&self.admin) {
+        if !state.rules.may_administer(&self.admin) {
             let rule = AccessRule { who: self.admin.clone(), allows: Permission::Administer };
             state.rules.add(rule).map_err(|error| Refusal::InvalidRule { problem: error.to_string() })?;
         }

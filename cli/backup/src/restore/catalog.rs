@@ -7,6 +7,7 @@ use afdg_proto::pb::admin::{
     AgentType, ChangeRulesRequest, GetPlatformRequest, ListRulesRequest, ListTypesRequest, Rule,
     SetSettingsRequest, SetTypeLimitsRequest, Snapshot, change_rules_request::Change, rule::Permission,
 };
+use afdg_proto::rules::rule_from_wire;
 use afdg_types::{ClusterSetting, access::fits};
 
 pub(super) struct CatalogChanges {
@@ -119,6 +120,7 @@ async fn check_deployments(grid: &Grid, backed_up: &[AgentType]) -> Result<(), E
 }
 
 /// Returns the rules that the cluster lacks. Those that let the caller administer come first, as the catalog demands.
+/// Leaves out those that would open a cluster which has rules.
 async fn missing_rules(grid: &Grid, backed_up: &[Rule]) -> Result<Vec<Rule>, Error> {
     let listed =
         grid.ask(ListRulesRequest {}, |request| async { grid.cluster().list_rules(request).await }).await?;
@@ -127,7 +129,11 @@ async fn missing_rules(grid: &Grid, backed_up: &[Rule]) -> Result<Vec<Rule>, Err
     };
     let admits_caller =
         |rule: &Rule| rule.allows() == Permission::Administer && fits(&rule.who, &listed.identity);
-    let mut missing: Vec<_> = backed_up.iter().filter(|rule| !exists(rule)).cloned().collect();
+    let would_open = |rule: &Rule| {
+        !listed.rules.is_empty() && rule_from_wire(rule.clone()).is_ok_and(|rule| rule.opens_grid())
+    };
+    let mut missing: Vec<_> =
+        backed_up.iter().filter(|rule| !exists(rule) && !would_open(rule)).cloned().collect();
     missing.sort_by_key(|rule| !admits_caller(rule));
     if listed.rules.is_empty() && missing.first().is_some_and(|rule| !admits_caller(rule)) {
         return Err(Error::Invalid(format!(

@@ -108,19 +108,18 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
         grid.run_to_end(&["tls", "client", &folder, name], LIMIT).await?;
     }
 
-    // Without rules, everyone may do everything. The first rule must not lock its author out.
     let of = |name: &str| certificates.join("clients").join(name);
     let acme = Client { channel: connect(&extension, &of("acme"), "localhost").await?, token: None };
     let stranger = Client { channel: connect(&extension, &of("stranger"), "localhost").await?, token: None };
     let anonymous = Client { channel: connect(&extension, &certificates, "localhost").await?, token: None };
-    acme.call(OWN, "Add").await?;
-    anonymous.call(OTHER, "Add").await?;
-    let why = ["--reason", "test"];
-    let (done, told) = run(&mut grid, &admin, &["rule", "add", "cert:bob", "admin", why[0], why[1]]).await?;
-    ensure!(!done && told.contains("lock you out") && told.contains("cert:admin"), "{told}");
+    // A new grid admits only the certificate of `afdg tls init`.
+    refused("a new grid's client", acme.call(OWN, "Add").await, Reason::AccessDenied)?;
+    let administrator = Client { channel: connect(&extension, &admin, "localhost").await?, token: None };
+    administrator.call(OWN, "Add").await?;
+    administrator.call(OTHER, "Add").await?;
 
-    let rules: [&[&str]; 4] = [
-        &["cert:admin", "admin"],
+    let why = ["--reason", "test"];
+    let rules: [&[&str]; 3] = [
         &["cert:acme", "call", "counter.v1.Counter/acme-*"],
         &["token:report", "call", "counter.v1.Counter/*", "--method", "Get", "--per-second", "1000"],
         &["token:report", "observe"],
@@ -131,7 +130,7 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
         ensure!(done, "{line:?}: {told}");
     }
     // Every extension learns of the rules within seconds.
-    while stranger.call(OWN, "Get").await.is_ok() || acme.call(OWN, "Get").await.is_err() {
+    while acme.call(OWN, "Get").await.is_err() {
         sleep(Duration::from_millis(20)).await;
     }
 

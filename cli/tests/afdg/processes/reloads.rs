@@ -41,7 +41,12 @@ async fn revocations_take_effect_beside_mistakes_and_the_mistakes_are_shown() ->
     grid.processes.run_to_end(&["tls", "client", &authority, "ann"], READY_LIMIT).await?;
     let anonymous = connect(&extension, &folder, "localhost").await?;
     let ann = connect(&extension, &folder.join("clients/ann"), "localhost").await?;
-    ensure!(is_accepted(&anonymous, Some("removed")).await? && is_accepted(&ann, None).await?);
+    for who in ["token:*", "cert:ann"] {
+        let (is_added, printed) = run(&mut grid, &["rule", "add", who, "call", "*", "--reason=test"]).await?;
+        ensure!(is_added, "{printed}");
+    }
+    until("the rules apply", async || is_accepted(&ann, None).await).await?;
+    ensure!(is_accepted(&anonymous, Some("removed")).await?);
 
     let keys = ["catalog", "region-node", "extension"].map(|role| folder.join(role).join("tls.key"));
     for key in &keys {

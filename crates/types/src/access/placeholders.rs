@@ -77,7 +77,7 @@ pub(super) fn fill(agents: &str, who: Principal<'_>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::access::{Access, AccessRule, AccessRules, Claims, Permission, Principal, Target};
+    use crate::access::{Access, AccessRule, AccessRules, Claims, Method, Permission, Principal, Target};
 
     fn own(agents: &str) -> AccessRule {
         let allows = Permission::CallOwn { agents: agents.into(), methods: [].into(), per_second_max: None };
@@ -99,7 +99,7 @@ mod tests {
             ("jwt:", "t.Cart/{}-7", false),
             ("anonymous", "t.User/anonymous", false),
         ] {
-            let access = rules.may_call(who, Target::Agent(agent), "Get");
+            let access = rules.may_call(who, Target::Agent(agent), Method::Public("Get"));
             assert_eq!(access == Access::Allowed, is_allowed, "{who} calls {agent}");
             assert_eq!(rules.may_read(who, agent), is_allowed, "{who} reads {agent}");
         }
@@ -129,7 +129,7 @@ mod tests {
             let values = |text: &str| text.split_terminator(',').map(str::to_owned).collect();
             let claims = Claims::from([("org".into(), values(orgs)), ("role".into(), values(role))]);
             let who = Principal { claims: &claims, .."jwt:ann".into() };
-            let access = rules.may_call(who, Target::Agent(agent), "Get");
+            let access = rules.may_call(who, Target::Agent(agent), Method::Public("Get"));
             assert_eq!(access == Access::Allowed, is_allowed, "{orgs} {role} {agent}");
         }
         assert!(!rules.may_anything("jwt:ann") && !rules.may_anything("claim:role=editor"));

@@ -138,13 +138,11 @@ affinity:
       name: {{ include "afdg.peerTokenSecret" . }}
       key: accepted
       optional: true
-{{- with (.Values.metricsToken).existingSecret }}
 - name: AFDG_METRICS_TOKEN
   valueFrom:
     secretKeyRef:
-      name: {{ . }}
+      name: {{ include "afdg.metricsTokenSecret" . }}
       key: token
-{{- end }}
 {{- end }}
 
 {{/* Probes of a server. `startupSeconds` is the time limit for a start, which may replay the log after a crash.

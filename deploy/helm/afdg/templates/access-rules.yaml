@@ -1,16 +1,11 @@
 {{- if .Values.accessRules }}
 {{- $name := printf "%s-access-rules" (include "afdg.fullname" .) }}
-{{- $rules := list }}
-{{- if include "afdg.clientsUseTls" . }}
-{{- $rules = append $rules (dict "who" "cert:afdg-client" "may" "admin") }}
-{{- range list "catalog" "region-node" "extension" }}
-{{- $identity := include "afdg.tlsNames" (dict "root" $ "role" .) | fromJsonArray | first }}
-{{- $rules = append $rules (dict "who" (print "cert:" $identity) "may" "observe") }}
+{{- $rules := include "afdg.ownRules" . | fromJsonArray }}
+{{- $isOpen := false }}
+{{- range .Values.accessRules }}
+{{- $isOpen = or $isOpen (and (eq .may "admin") (has .who (list "*" "anonymous"))) }}
 {{- end }}
-{{- if and (.Values.connect).enabled (not (.Values.connect).tokenSecret) }}
-{{- $rules = append $rules (dict "who" "cert:afdg-connect" "may" "admin") }}
-{{- end }}
-{{- else if not .Values.operatorToken.existingSecret }}
+{{- if not (or $rules $isOpen .Values.operatorToken.existingSecret) }}
 {{- fail "accessRules would lock out the chart's jobs, which have no certificate without TLS: set operatorToken.existingSecret, and give its token the permission admin" }}
 {{- end }}
 {{- range .Values.accessRules }}

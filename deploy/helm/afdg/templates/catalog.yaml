@@ -114,6 +114,7 @@ spec:
         # With this address, a server that is not in `peers` joins the cluster.
         - name: AFDG_ADVERTISE
           value: $(POD_NAME).{{ include "afdg.fullname" . }}-catalog:7100
+        {{- include "afdg.bootstrapVariables" . | nindent 8 }}
         {{- include "afdg.tokenVariables" . | nindent 8 }}
         {{- include "afdg.tlsVariables" $role | nindent 8 }}
         {{- include "afdg.endpointVariable" . | nindent 8 }}

@@ -28,8 +28,7 @@ spec:
               - {key: app.kubernetes.io/component, operator: NotIn, values: [connect]}
       ports:
         - port: grpc
-    # Health and metrics are open to monitoring in all namespaces. /metrics shows the names of agent types, topics
-    # and consumer groups, but no agents' keys. Set metricsToken to protect it.
+    # Health and metrics are open to monitoring in all namespaces. /metrics needs the metrics token.
     - ports:
         - port: health
 {{- with .Values.networkPolicy.clients }}

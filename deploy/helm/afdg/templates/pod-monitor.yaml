@@ -18,10 +18,8 @@ spec:
     - port: health
       path: /metrics
       interval: {{ .Values.podMonitor.interval }}
-      {{- with (.Values.metricsToken).existingSecret }}
       authorization:
-        credentials: {name: {{ . }}, key: token}
-      {{- end }}
+        credentials: {name: {{ include "afdg.metricsTokenSecret" . }}, key: token}
 {{- end }}
 {{- if .Values.podMonitor.alerts }}
 ---

@@ -16,6 +16,7 @@ use afdg_proto::status::to_call_error;
 use afdg_router::OutgoingMessage;
 use afdg_types::{
     AgentRef, CallError, Control, GridError, MessageId, Origin, Purpose, Reason, Retry, Sending,
+    access::ANONYMOUS,
     http::{HAS_OVERTAKEN, WOULD_CHANGE, route_of},
 };
 use bytes::{Buf, Bytes};
@@ -36,7 +37,7 @@ pub(super) async fn respond(
 ) -> Result<Response<Body>, Failure> {
     let Exchange { web, caller, deadline, .. } = exchange;
     let (arrived, agent) = (Instant::now(), agent_of(name)?);
-    let is_open = web.is_development && caller.access.rules().is_empty();
+    let is_open = web.is_development && caller.access.rules().may_administer(ANONYMOUS);
     caller.access.check_route(&caller.who, agent.as_str(), name.of.method, is_open)?;
     let Some(method) = method else {
         // The headers were chosen without the method, so it must not run even if it is known by now.

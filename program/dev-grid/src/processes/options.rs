@@ -66,6 +66,10 @@ impl Options {
         match *role {
             "catalog" => {
                 text.push_str(&bootstrap_text(self.regions, self.nodes));
+                // The clients of these grids have no credentials.
+                if !listen.starts_with("127.") {
+                    text.push_str("admins = [\"anonymous\"]\n");
+                }
             }
             "region-node" => {
                 if let Some(bytes) = self.region_dirty_bytes {

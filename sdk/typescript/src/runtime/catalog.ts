@@ -141,6 +141,7 @@ export class Catalog {
         read_only: readOnly || stream,
         streams: stream,
         transaction: method.options.transaction ?? false,
+        internal: method.options.internal ?? false,
         subscribe: subscribe && {
           topic: subscribe.topic,
           format: subscribe.format,

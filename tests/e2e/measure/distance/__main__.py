@@ -19,7 +19,7 @@ ROWS = {row: load for row, load in compare_speed.RATES.items() if load[0] != "fa
 
 def measure_grid(arguments: argparse.Namespace, prefixes: list[list[str]]) -> dict[str, float]:
     grid = Grid(arguments.afdg, compare_speed.SERVERS, tls=False, host=OWN_HOST)
-    grid.configure(*grid.of_role("catalog"), bootstrap=None)
+    grid.configure(*grid.of_role("catalog"), bootstrap={"admins": ["*"]})
     grid.configure(*compare_speed.SERVERS, plaintext=True)
     for node, host, prefix in zip(NODES, HOSTS, prefixes, strict=True):
         grid.configure(node, listen=free_address(host))

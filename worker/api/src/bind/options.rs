@@ -5,7 +5,7 @@ use crate::{
     codec::find_field,
     hello::{HttpShape, MessageShape, MethodShape, SubscribeShape, TopicShape},
 };
-use afdg_agent_build::reading::{is_transaction, list, option, text};
+use afdg_agent_build::reading::{is_internal, is_transaction, list, option, text};
 use afdg_types::{format_duration_ms, parse_duration_ms};
 use prost_reflect::{DynamicMessage, MethodDescriptor, ReflectMessage, Value};
 use std::fmt::Debug;
@@ -57,6 +57,7 @@ pub(super) fn of_method(pair: &Pair, method: &MethodShape, rpc: &MethodDescripto
         let read_only = pair.options.methods.get(&method.name).is_some_and(|options| options.read_only);
         comparison.equal("read_only", method.read_only || method.streams, read_only);
         comparison.equal("transaction", method.transaction, is_transaction(rpc));
+        comparison.equal("internal", method.internal, is_internal(rpc));
     }
     comparison.differences
 }

@@ -182,6 +182,7 @@ fn options_must_agree() {
     assert_refused(&[
         ("/types/0/methods/0/name", json!("Put"), "shop.v1.Cart.Put: the method is missing in shop.proto"),
         ("/types/0/methods/0/name", json!("Put"), "the method Add is in shop.proto, but the code lacks it"),
+        ("/types/0/methods/0/internal", json!(true), "Add: internal is true in the code, but false"),
         ("/types/0/methods/0/read_only", json!(true), "Add: read_only is true in the code, but false"),
         ("/types/0/methods/2/streams", json!(false), "Watch: streaming is false in the code, but true"),
         ("/types/0/releases", json!(true), "release_while_waiting is true in the code, but false"),

@@ -115,12 +115,15 @@ fn methods_of<'a>(versions: &[Owner<'a>]) -> impl Iterator<Item = (Owner<'a>, &'
 
 /// Returns the findings for methods that are of another kind in an older version. A file can only say one.
 fn changed_methods(versions: &[Owner<'_>]) -> Vec<String> {
-    let kind = |method: &MethodShape| match (method.streams, method.read_only, method.transaction) {
+    let effects = |method: &MethodShape| match (method.streams, method.read_only, method.transaction) {
         (true, ..) => "streams",
         (false, true, false) => "is read-only",
         (false, true, true) => "is a read-only transaction",
         (false, false, false) => "may write",
         (false, false, true) => "is a transaction",
+    };
+    let kind = |method: &MethodShape| {
+        format!("{}{}", if method.internal { "is internal and " } else { "" }, effects(method))
     };
     let mut findings = Vec::new();
     for (newest, method) in methods_of(versions) {

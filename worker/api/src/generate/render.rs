@@ -59,6 +59,9 @@ pub(super) fn service(shape: &TypeShape, methods: &[&MethodShape], service: &Ser
         if method.transaction {
             options += &format!("    option {} = true;\n", option("transaction", package));
         }
+        if method.internal {
+            options += &format!("    option {} = true;\n", option("internal_method", package));
+        }
         if let Some(subscribe) = &method.subscribe {
             let value = subscribe_options(subscribe);
             options += &format!("    option {} = {value};\n", option("subscribe", package));
