@@ -14,6 +14,7 @@
 //! | `processes` | 1, 4, 5, 6, 7, 10, 11, 14, 15 |
 //!
 //! The scripts in `region-node/machine/tests` cover guarantees 1 to 7, and `tests/e2e/clients/test_stubs.py` covers 13.
+//! `tests/e2e/operations/test_closed.py` and `tests/e2e/workers/test_erasure.py` cover 17.
 
 mod calls;
 mod changes;

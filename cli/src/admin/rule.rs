@@ -20,7 +20,7 @@ use afdg_runtime::process;
 use afdg_types::{
     AgentRef,
     access::{
-        Access, AccessRule, AccessRules, Claims, Method, Principal, Target, has_placeholder,
+        Access, AccessRule, AccessRules, Claims, Method, Principal, SUBJECT, Target, has_placeholder,
         is_open_until_upgrade,
     },
     http::is_route,
@@ -167,6 +167,13 @@ impl Draft {
         };
         if let Err(error) = rule_from_wire(rule.clone())?.check_new() {
             return usage(error.to_string());
+        }
+        // The catalog accepts such a rule, because backups contain some.
+        if rule.agents.contains(SUBJECT) && !rule.who.contains(':') {
+            let who = &rule.who;
+            return usage(format!(
+                "'{who}' would give jwt:ann the agents of cert:ann; name one kind, as in 'jwt:*'"
+            ));
         }
         Ok(rule)
     }

@@ -26,6 +26,7 @@ def test_users_reach_only_their_own_agents(afdg: Path) -> None:
     with running(grid):
         for rule in RULES:
             grid.output("rule", "add", *rule.split(), REASON)
+        grid.fails("rule", "add", "*", "call", f"{SHOW}/{{subject}}", REASON, saying="the agents of cert:ann")
         grid.wait("the last rule applies", lambda: probe(grid, BOB, bearer(BOB)).status != 403)
         grid.wait("the first rule applies", lambda: probe(grid, BOB).status == 401)
         ann = jwt(TOKEN_SECONDS, "ann")
