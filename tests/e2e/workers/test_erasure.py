@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from support import programs
 from support.grid import NODES, REASON, SERVERS, Grid
+from support.updates import UPGRADE
 from workers.client import in_parallel
 from workers.project import Project
 
@@ -21,7 +23,9 @@ def create_grid(afdg: Path, scratch: Path) -> Grid:
     def has_types(grid: Grid) -> bool:
         return DESK in grid.execute("type", "list").stdout
 
-    return Grid(afdg, regions=2, node_flags=["--workers=1", *project.flags], is_ready=has_types, pause_seconds=0.1)
+    return Grid(
+        afdg, regions=2, node_flags=["--workers=1", *project.flags], is_ready=has_types, pause_seconds=0.1
+    )
 
 
 @pytest.fixture
@@ -99,6 +103,11 @@ def contains(folder: Path, marker: bytes) -> bool:
         return contains(folder, marker)
 
 
+def wait_for_promise(grid: Grid, agent: str) -> str:
+    described = grid.answer("agent", "describe", agent, until=lambda found: found["promises"])
+    return str(described["promises"][0]["id"])
+
+
 def test_each_kind_of_deletion_hides_everything_and_a_purge_removes_the_bytes(grid: Grid) -> None:
     kept, *deleted = people = [Person(grid, f"{CUSTOMER}/{key}") for key in ["kept", "ann", "bob", "cleo"]]
     in_parallel(Person.write, people)
@@ -118,8 +127,8 @@ def test_each_kind_of_deletion_hides_everything_and_a_purge_removes_the_bytes(gr
 
     assert in_parallel(Person.leaks, deleted) == [[], [], [], []]
     shown = "\n".join(kept.leaks())
-    for command in ["inspect", "agent history", "logs", "errors", "dead-letter", "message history", "attach", "describe"]:
-        assert command in shown
+    commands = "inspect, agent history, logs, errors, dead-letter, message history, attach, describe"
+    assert all(command in shown for command in commands.split(", ")), shown
 
     for person in deleted:
         grid.fails(*person.message("call", "Set"), saying="REPLY_ERASED")
@@ -133,7 +142,9 @@ def test_each_kind_of_deletion_hides_everything_and_a_purge_removes_the_bytes(gr
     grid.kill("node-3")
     grid.wait("the node counts as down", lambda: not grid.status().get("healthy", True))
     done = grid.execute("cluster", "purge", REASON)
-    assert done.returncode == 1 and done.stdout.startswith("node-3 may still have deleted data: it is down"), done
+    assert done.returncode == 1 and done.stdout.startswith(
+        "node-3 may still have deleted data: it is down"
+    ), done
     assert ann.files() == {"node-3"}
     grid.start("node-3")
     assert "has left the files" in grid.repeat("cluster", "purge", REASON)
@@ -147,15 +158,11 @@ def test_each_kind_of_deletion_hides_everything_and_a_purge_removes_the_bytes(gr
 
 
 def test_a_turn_that_runs_again_gets_the_answer_of_a_deleted_agent_or_is_stuck(grid: Grid) -> None:
-    def wait_for_promise(desk: str) -> str:
-        described = grid.answer("agent", "describe", desk, until=lambda agent: agent["promises"])
-        return str(described["promises"][0]["id"])
-
     def begin(key: str) -> None:
         desk = f"{DESK}/{key}"
         greet = ["call", desk, "Greet", json.dumps({"key": key}), "--idempotency-key=greet"]
         grid.spawn(key, grid.command(*greet, "--timeout=80s"))
-        wait_for_promise(desk)
+        wait_for_promise(grid, desk)
         grid.output("agent", "delete", f"{CUSTOMER}/{key}", REASON)
 
     begin("purged")
@@ -166,10 +173,42 @@ def test_a_turn_that_runs_again_gets_the_answer_of_a_deleted_agent_or_is_stuck(g
 
     [stuck] = grid.lines("stuck-turn", "list", until=bool)
     assert (stuck["agent"], stuck["reason"]) == (f"{DESK}/purged", "REPLY_ERASED")
-    grid.repeat("complete", wait_for_promise(f"{DESK}/deleted"), '"go"')
+    grid.repeat("complete", wait_for_promise(grid, f"{DESK}/deleted"), '"go"')
     greeted = grid.json("attach", f"{DESK}/deleted", "Greet", "--idempotency-key=greet")
     assert int(greeted["value"]) == len("a name")
     assert grid.lines("agent", "list", f"--type={CUSTOMER}") == []
+
+
+def test_data_from_before_the_upgrade_keeps_its_random_numbers_and_can_be_erased(
+    afdg: Path, scratch: Path
+) -> None:
+    inviter = f"{CUSTOMER}/inviter"
+    with create_grid(programs.imitate_earlier(afdg, scratch, 20), scratch) as grid:
+        grid.answer("status", until=lambda status: status["format_version"] == 20)
+        ann, bob = people = [Person(grid, f"{CUSTOMER}/{key}") for key in ["ann", "bob"]]
+        in_parallel(Person.write, people)
+        grid.output("agent", "delete", ann.agent, REASON)
+        grid.fails("cluster", "purge", REASON, saying="afdg cluster upgrade")
+        grid.output("send", inviter, "Invite", "--idempotency-key=invite")
+        promise = wait_for_promise(grid, inviter)
+
+        grid.kill(*SERVERS)
+        for command in grid.commands.values():
+            command[0] = afdg
+        grid.start_and_wait(*SERVERS)
+        grid.repeat(*UPGRADE)
+        grid.repeat("cluster", "purge", REASON)
+        assert bob.marker in grid.repeat(*bob.attach("call-Set"))
+
+        grid.repeat("complete", promise, '"yes"')
+        code = grid.json("attach", inviter, "Invite", "--idempotency-key=invite")["value"]
+        assert code in grid.output("agent", "inspect", inviter, "-ojson")
+
+        for person in people:
+            grid.output("agent", "delete", person.agent, REASON)
+        assert in_parallel(Person.leaks, people) == [[], []]
+        grid.output("cluster", "purge", REASON)
+        assert not ann.files() and not bob.files()
 
 
 @pytest.mark.release

@@ -7,6 +7,7 @@ class Person(afdg.Agent):
     name = afdg.Value(str, default="")
     notes = afdg.List(str)
     turns = afdg.Value(int, default=0)
+    answer = afdg.Promise(str)
 
     @afdg.method
     async def set(self, text: str) -> str:
@@ -21,6 +22,14 @@ class Person(afdg.Agent):
         result = await self.ctx.run("echo", lambda _: text)
         await self.ctx.sleep(seconds)
         return result
+
+    @afdg.method
+    async def invite(self) -> str:
+        """Draws its code again after the wait."""
+        code = str(self.ctx.uuid())
+        self.name.set(code)
+        await self.ctx.wait(await self.answer.create(), 600)
+        return code
 
     @afdg.method
     async def refuse(self, text: str) -> None:
