@@ -32,6 +32,7 @@ mod tests {
 
     #[test]
     fn the_build_context_of_this_repository_has_no_private_files() {
-        assert!(include_str!("../../.dockerignore").contains(&for_docker()), "add:\n{}", for_docker());
+        let ignored = std::fs::read_to_string("../.dockerignore").unwrap();
+        assert!(ignored.contains(&for_docker()), "add:\n{}", for_docker());
     }
 }
