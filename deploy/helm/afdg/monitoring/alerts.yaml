@@ -78,6 +78,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Only {{ $value | humanizePercentage }} of the disk of {{ or $labels.pod $labels.instance }} is free.
+      - alert: AfdgPurgeOverdue
+        expr: afdg_purge_age_seconds > 6 * 24 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} has not purged deleted data for {{ $value | humanizeDuration }}."
       - alert: AfdgDamagedSegments
         expr: afdg_damaged_segments > 0
         for: 10m
