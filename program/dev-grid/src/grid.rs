@@ -7,7 +7,7 @@ use crate::{
     readiness::{Probe, Wanted, wait_until_ready},
 };
 use afdg_agent::host::AgentHost;
-use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
+use afdg_catalog::{AccessConfig, Bootstrap, CatalogConfig, CatalogServer};
 use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, KafkaConfig};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_node::{
@@ -15,6 +15,7 @@ use afdg_region_node::{
 };
 use afdg_replication::format_0::{self, NeedsMigration};
 use afdg_runtime::{Clock, Disk, FolderLock, World};
+use afdg_types::access::AccessRule;
 use futures::future::{BoxFuture, join_all, select_all, try_join_all};
 use std::{
     collections::BTreeMap,
@@ -422,6 +423,17 @@ impl DevGrid {
         CatalogServer::start(config, world).await.map_err(failed(what))
     }
 
+    fn serves_other_machines(&self) -> bool {
+        let ports = &self.extension;
+        let all = [
+            Some(ports.local_address()),
+            ports.console_address(),
+            ports.http_address(),
+            ports.kafka_address(),
+        ];
+        all.iter().flatten().any(|address| !address.ip().is_loopback())
+    }
+
     fn catalog_config(&self, id: u64) -> Result<CatalogConfig, DevGridError> {
         let servers: BTreeMap<u64, String> = (1..).zip(self.layout.catalogs.iter().cloned()).collect();
         let listen = servers.get(&id).cloned();
@@ -438,7 +450,10 @@ impl DevGrid {
                 replicas: if nodes >= usize::from(REPLICAS) { REPLICAS } else { 1 },
                 nodes: u32::try_from(nodes).unwrap_or(u32::MAX),
             },
-            access: Default::default(),
+            access: AccessConfig {
+                admins: self.serves_other_machines().then(|| vec![AccessRule::open().who]),
+                ..AccessConfig::default()
+            },
             rebuild: None,
             lease_ms: CatalogConfig::LEASE_MS_DEFAULT,
             dead_after_ms: CatalogConfig::DEAD_AFTER_MS_DEFAULT,

@@ -117,6 +117,18 @@ def test_other_machines_need_a_rule_even_without_tls(afdg: Path) -> None:
         grid.wait("the grid is open on loopback", lambda: is_open(grid))
 
 
+def test_a_development_grid_that_other_machines_reach_is_open_by_a_rule(afdg: Path) -> None:
+    grid = small_grid(afdg, tls=False)
+    listen = f"--listen=0.0.0.0:{grid.listen['extension'].rpartition(':')[2]}"
+    others = [f"--{port}-listen=127.0.0.1:0" for port in ["console", "http", "kafka"]]
+    try:
+        grid.spawn("dev", [afdg, "dev", f"--data={grid.folder / 'dev'}", listen, *others])
+        grid.wait("the grid answers", lambda: is_open(grid))
+        assert rules_of(grid) == ["* admin"] and "rule 1" in grid.status()["open_access"]
+    finally:
+        grid.close()
+
+
 def test_no_cluster_is_created_that_nobody_could_administer(afdg: Path) -> None:
     grid = small_grid(afdg, tls=False)
     try:
