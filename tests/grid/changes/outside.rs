@@ -23,7 +23,7 @@ use afdg_tests::{
     client::Client,
     until,
 };
-use afdg_types::{CHANGED_OTHERS, CallError};
+use afdg_types::{CHANGED_OTHERS, CallError, MessageId, steps::PromiseId};
 use anyhow::{Context, Result};
 use prost::Message;
 use std::path::Path;
@@ -314,7 +314,12 @@ async fn a_suspended_handler_continues_after_a_restore_a_week_later() -> Result<
 
     grid.stop().await;
 
-    for (repository, may_be_late) in [(fresh, false), (stored, true)] {
+    // The stored purchase has the id that all callers have shared. Its repeat must still find it.
+    let mut promise: PromiseId = completion.promise.parse()?;
+    promise.message_id = MessageId::from_idempotency_key(&promise.agent, "order");
+    let earlier = CompleteRequest { promise: promise.to_string(), ..completion.clone() };
+
+    for (repository, completion, may_be_late) in [(fresh, completion, false), (stored, earlier, true)] {
         let (grid, client, _folder) = start_later(checkouts(shop.ledger.clone(), "charge"), 1, 3).await?;
         let manifest = repository.manifest(repository.ids().await?.last().context("no backup")?).await?;
         restore_into(&client, &repository, &manifest).await?;
