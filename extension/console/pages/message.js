@@ -25,11 +25,11 @@ import {
 } from "../widgets.js";
 import { RECORD_METHOD } from "./dead-letters.js";
 
-/** `message` is the id, or the idempotency key if `by` is `key`. Without `agent`, all regions are searched. */
-export function messagePage({ message, agent, by, ended }) {
+/** `message` is the id, or `caller`'s idempotency key if `by` is `key`. Without `agent`, all regions are searched. */
+export function messagePage({ message, agent, by, caller, ended }) {
   const name = by === "key" ? "idempotency_key" : "message_id";
   // An id can end several times. `ended` selects one of these workflows.
-  const describe = describer({ agent, [name]: message, ...(ended && { ended_ms: ended }) });
+  const describe = describer({ agent, caller, [name]: message, ...(ended && { ended_ms: ended }) });
   const part = (title, render, unknown = () => empty("Not known.")) =>
     panel(title, async () => {
       const found = await describe();

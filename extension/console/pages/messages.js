@@ -36,13 +36,15 @@ function idForm() {
 }
 
 function keyForm(value) {
-  const open = ({ agent, key }) => location.assign(href("message", { message: key, agent, by: "key" }));
+  const open = ({ agent, key, caller }) =>
+    location.assign(href("message", { message: key, agent, by: "key", caller: caller.trim() }));
   const receiver = { name: "agent", value, required: true, placeholder: "TYPE/KEY", pattern: "[^\\/]+\\/.+" };
   return form(
     { class: "row" },
     open,
     labelled("Receiver", h("input", receiver)),
     labelled("Idempotency key", h("input", { name: "key", required: true })),
+    labelled("Caller, if not you", h("input", { name: "caller", placeholder: "jwt:ann" })),
     h("button", {}, "Find by key"),
   );
 }

@@ -119,7 +119,7 @@ def messages_are_found_by_key_and_by_id(console):
     agent = "counter.v1.Counter/found"
     console.grid.output("call", agent, "Add", '{"delta": 42}', "--idempotency-key", "order 17")
     console.follow("Messages")
-    console.fill({"Receiver": agent, "Idempotency key": "order 17"})
+    console.fill({"Receiver": agent, "Idempotency key": "order 17", "Caller, if not you": "cert:admin"})
     console.press("Find by key")
     shows(console.card("Message"), "succeeded")
     found = console.card("Message").get_by_text(MESSAGE_ID).inner_text()

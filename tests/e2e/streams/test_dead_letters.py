@@ -46,7 +46,8 @@ def test_bad_records_become_dead_letters_and_stop_no_other_agent(afdg: Path, ful
             assert wait_for_letters(grid, set(LETTERS)) == letters
 
         # Only this cause can be removed without another program. The other records must fail again.
-        grid.output("agent", "delete", f"{CUSTOMER}/{DAMAGED}", REASON)
+        # A deletion would erase the agent's dead letter too.
+        import_agent(grid, f"{CUSTOMER}/{DAMAGED}")
         assert grid.answer("dead-letter", "retry", "--type", CUSTOMER, REASON) == {"retried": len(LETTERS)}
         again = wait_for_letters(grid, {GARBLED, REFUSED})
         for key, letter in again.items():

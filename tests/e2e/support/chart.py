@@ -84,7 +84,12 @@ EVERYTHING = {
             "schema_registry": "http://registry:8081",
             "traces": {"endpoint": "http://collector:4317"},
             "timing": {"heartbeat_ms": 200, "election_min_ms": 900, "election_max_ms": 1500},
-            "checkpoints": {"region_dirty_bytes": 2**26, "wal_bytes": 2**29, "memory_bytes": 2**28},
+            "checkpoints": {
+                "region_dirty_bytes": 2**26,
+                "wal_bytes": 2**29,
+                "memory_bytes": 2**28,
+                "purge_every_s": 86_400,
+            },
         },
         "storage": {"size": "1Ti", "className": "local", "annotations": {"example.com/copies": "none"}},
         "podTemplate": {
