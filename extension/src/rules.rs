@@ -1,4 +1,4 @@
-//! What decides about access at this extension: the rules in force, and the methods that agent types restrict.
+//! Selects the access rules that this extension applies, and finds out whether a method needs a rule that names it.
 
 use afdg_catalog_client::Routes;
 use afdg_declarations::Declarations;

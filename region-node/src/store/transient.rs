@@ -1,4 +1,4 @@
-//! What a node knows of a region's agents besides their rows and the leader's state: log lines and outputs.
+//! Removes the log lines and outputs of deleted agents from a node's memory.
 
 use afdg_agent::output::Outputs;
 use afdg_region_machine::{OpOutcome, Outcome};
@@ -6,8 +6,8 @@ use afdg_runtime::handler_log::HandlerLog;
 use afdg_types::{RegionId, SlotSet};
 use std::sync::Arc;
 
-/// Removes the data of deleted agents. Lines are kept only while the replica applies each entry of their slot, because it
-/// could miss a deletion otherwise.
+/// The log lines and outputs of one region. Lines are kept only while the replica applies each entry of their slot, because
+/// it could miss a deletion otherwise.
 pub struct Transient {
     region: RegionId,
     log: HandlerLog,
