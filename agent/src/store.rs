@@ -9,8 +9,7 @@ use crate::{
     host::{RowWrite, TurnBounds, TurnFailure, TurnView},
     row::{EntityKey, Head, Row, RowKey, head_key, head_of_pages, page_key},
 };
-use afdg_types::Seed;
-use afdg_types::TypeLimit;
+use afdg_types::{Seed, TypeLimit};
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -4,7 +4,7 @@ use afdg_catalog_machine::limits::{REGIONS_MAX, REPLICAS_MAX};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{Substitutes, Timing};
 use afdg_types::{
-    access::{ANONYMOUS, AccessRule, Permission},
+    access::{ANONYMOUS, AccessRule, Permission, is_identity},
     check_advertised,
 };
 use std::{collections::BTreeMap, path::PathBuf};
@@ -85,9 +85,7 @@ impl AccessConfig {
 /// Refuses a text that no caller would fit, such as a name without its prefix.
 fn check_identity(field: &'static str, who: &str) -> Result<(), ConfigError> {
     let rule = AccessRule { who: who.to_owned(), allows: Permission::Administer };
-    let has_name = |kind: &&str| who.strip_prefix(*kind).is_some_and(|name| !name.is_empty());
-    let is_identity = rule.opens_grid() || ["cert:", "token:", "jwt:"].iter().any(has_name);
-    if is_identity && rule.check().is_ok() {
+    if (rule.opens_grid() || is_identity(who)) && rule.check().is_ok() {
         return Ok(());
     }
     let problem = format!("needs an identity such as cert:admin, token:ops or {ANONYMOUS}; got {who:?}");

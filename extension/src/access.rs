@@ -375,11 +375,25 @@ impl Access {
     }
 
     /// Checks whether the caller may get the result of an earlier message. An empty method means any.
-    pub(crate) fn check_attach(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
-        if method.is_empty() {
-            return self.check_read(who, agent);
-        }
+    pub(crate) fn check_attach(
+        &self,
+        who: &Who,
+        agent: &str,
+        method: &str,
+        is_by_key: bool,
+    ) -> Result<(), GridError> {
         let target = Target::Agent(agent);
+        if method.is_empty() {
+            self.check_read(who, agent)?;
+            // The ids of records and of HTTP requests belong to no caller, so a key can name them.
+            let is_restricted = || rules::has_restricted_methods(&self.router.routes(), target.agent_type());
+            if is_by_key && !self.may_observe(who) && is_restricted() {
+                return Err(
+                    self.deny(who, &format!("attach to each method of {agent}; name the message's method"))
+                );
+            }
+            return Ok(());
+        }
         if self.may_call(who, target, method) == Decision::Denied && !self.may_observe(who) {
             return Err(self.deny_call(who, target, method));
         }

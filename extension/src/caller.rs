@@ -4,7 +4,6 @@ use crate::{
     access::{Access, Who},
     grpc::{find::Finds, headers, key_field},
     streams::{Client, StreamRequest, Streams, Subscription, cursor_fields},
-    who::is_identity,
 };
 use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
@@ -15,7 +14,7 @@ use afdg_router::{Found, OutgoingMessage, Router, unknown_method};
 use afdg_runtime::{Span, Tracer};
 use afdg_types::{
     AgentRef, CallError, ClientTrace, Control, Feature, GridError, MessageId, MessageIdKind, Origin, Purpose,
-    Reason, RegionId, access::Target,
+    Reason, RegionId, access::Target, access::is_identity,
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -260,9 +259,9 @@ impl Caller {
         let message = attached(&attach, deadline);
         let mut message = message.map_err(|error| of_call_error(&error.into(), &attach.agent))?;
         let agent = message.agent.clone();
-        let allowed = self.access.check_attach(&self.who, agent.as_str(), &attach.method);
+        let check = || self.access.check_attach(&self.who, agent.as_str(), &attach.method, !is_by_id);
         let counted =
-            allowed.and_then(|()| self.access.count_read(&self.who, agent.as_str(), &attach.method));
+            check().and_then(|()| self.access.count_read(&self.who, agent.as_str(), &attach.method));
         counted.map_err(|error| of_grid_error(&error))?;
         // Only for a router's id does the region know the identity of the message's client.
         if is_by_id && message.id.kind() != MessageIdKind::Router {
@@ -275,7 +274,7 @@ impl Caller {
         let (agent_type, mut id) = (agent.agent_type(), self.router.expected_id(&message));
         let result = self.router.call_and_identify(message, Some(&mut id)).await;
         let result = result.map_err(|error| not_ended(error, &format!(" to {agent}"), id));
-        self.check_after_wait(self.access.check_attach(&self.who, agent.as_str(), &attach.method))?;
+        self.check_after_wait(check())?;
         match result {
             Ok(response) => Ok(AttachResponse { response, message_id: id.to_string() }),
             Err(error) => Err(failure_of(&error, agent_type, id)),

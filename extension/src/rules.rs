@@ -27,18 +27,26 @@ pub(crate) fn in_force(routes: &Routes, is_open_without_rules: bool) -> &Arc<Acc
 
 /// Classifies a method. A type that is not in the routes restricts nothing, so check again after waiting for a type.
 pub(crate) fn method_of<'a>(routes: &Routes, agent_type: &str, name: &'a str) -> Method<'a> {
-    let Some(info) = routes.types.get(agent_type) else { return Method::of(name, &BTreeSet::new()) };
+    with_restricted(routes, agent_type, |restricted| Method::of(name, restricted))
+}
+
+pub(crate) fn has_restricted_methods(routes: &Routes, agent_type: &str) -> bool {
+    with_restricted(routes, agent_type, |restricted| !restricted.is_empty())
+}
+
+fn with_restricted<T>(routes: &Routes, agent_type: &str, read: impl FnOnce(&BTreeSet<String>) -> T) -> T {
+    let Some(info) = routes.types.get(agent_type) else { return read(&BTreeSet::new()) };
     RESTRICTED.with_borrow_mut(|known| {
         // The entry keeps its descriptors in memory, so no others can have their address.
         if let Some((descriptors, restricted)) = known.get(agent_type)
             && std::ptr::eq::<[u8]>(&**descriptors, &*info.descriptors)
         {
-            return Method::of(name, restricted);
+            return read(restricted);
         }
         let restricted = Declarations::restricted_methods(agent_type, &info.descriptors);
-        let method = Method::of(name, &restricted);
+        let result = read(&restricted);
         known.insert(info.name.clone(), (info.descriptors.clone(), restricted));
-        method
+        result
     })
 }
 

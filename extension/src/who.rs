@@ -7,7 +7,7 @@ use crate::{
 use afdg_router::Taken;
 use afdg_types::{
     GridError, Identity, Reason, Remote, Standing,
-    access::{ANONYMOUS, AccessRules, Claims, Principal},
+    access::{ANONYMOUS, AccessRules, Claims, Principal, VERIFIED_PREFIXES},
 };
 use http::HeaderValue;
 use std::{
@@ -17,9 +17,6 @@ use std::{
     time::Duration,
 };
 use tonic::Status;
-
-/// Prefixes of verified identities.
-const VERIFIED: [&str; 3] = ["cert:", "token:", "jwt:"];
 
 static NOBODY: LazyLock<Who> = LazyLock::new(|| Who {
     verified: Verified::new(ANONYMOUS.to_owned(), Claims::new()),
@@ -182,7 +179,7 @@ impl Who {
     pub(crate) fn sign(&self, actor: &mut String) {
         if self.identity().is_some() {
             *actor = self.to_string();
-        } else if VERIFIED.iter().any(|prefix| actor.trim_start().starts_with(prefix)) {
+        } else if VERIFIED_PREFIXES.iter().any(|prefix| actor.trim_start().starts_with(prefix)) {
             *actor = format!("{ANONYMOUS} ({actor})");
         }
     }
@@ -203,11 +200,6 @@ impl fmt::Display for Who {
             false => f.write_char(character),
         })
     }
-}
-
-/// Returns `true` if a client can have this name.
-pub(crate) fn is_identity(name: &str) -> bool {
-    name == ANONYMOUS || VERIFIED.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns the token in the value `Bearer TOKEN`.

@@ -1,10 +1,15 @@
 //! Stores the rows of a region in parts of a few MiB.
 //!
 //! A part is a *base* with all rows of a range of keys, and at most one *patch* with the rows that differ from the base. A
-//! backup reuses the bases of the previous one. It writes a new base once half of the part differs from its base. So
-//! a part never needs more than two objects, however many backups came before.
+//! backup reuses the bases of the previous one. It writes a new base once half of the part differs from its base, or once
+//! a base with outdated rows is old. So a part never needs more than two objects, however many backups came before.
 
-use crate::{Error, Repository, error::unless_damaged, repository::rows_name};
+use crate::{
+    Error, Repository,
+    error::unless_damaged,
+    manifest::time_of_id,
+    repository::{backup_of, rows_name},
+};
 use afdg_proto::pb::admin::Row;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,6 +17,9 @@ use std::collections::BTreeMap;
 
 /// Size of a new part's keys and values. In later backups, the part may shrink to a quarter of it, or grow to twice it.
 const PART_BYTES: usize = if cfg!(test) { 2_000 } else { 4 * 1024 * 1024 };
+/// Age from which a base is only reused without a patch. The replies of a deleted agent stay in the rows for another day, so
+/// a backup has nothing that was deleted a week before.
+const OUTDATED_BASE_MS_MAX: u64 = 6 * 24 * 60 * 60 * 1_000;
 
 pub(crate) type Rows = BTreeMap<Bytes, Bytes>;
 /// New values by key. `None` deletes the row.
@@ -122,8 +130,8 @@ impl<'a> PartWriter<'a> {
         Ok(())
     }
 
-    /// Returns the previous base and a patch, unless too much has changed. Reads all objects that it returns, so that a new
-    /// backup never inherits damage.
+    /// Returns the previous base and a patch, unless too much has changed or the base is too old. Reads all objects that it
+    /// returns, so that a new backup never inherits damage.
     async fn reuse(&self) -> Result<Option<(Object, Option<Object>)>, Error> {
         let Some(previous) = self.previous.first() else { return Ok(None) };
         let Some(base) = unless_damaged(self.repository.get(&previous.base.name).await)? else {
@@ -133,12 +141,18 @@ impl<'a> PartWriter<'a> {
         let stored = match &previous.patch {
             _ if 2 * bytes >= self.bytes => return Ok(None),
             _ if patch.is_empty() => None,
+            _ if !self.is_recent(&previous.base) => return Ok(None),
             Some(old) if unless_damaged(self.repository.get(&old.name).await)?.as_ref() == Some(&patch) => {
                 Some(old.clone())
             }
             Some(_) | None => Some(self.write(&patch).await?),
         };
         Ok(Some((previous.base.clone(), stored)))
+    }
+
+    fn is_recent(&self, base: &Object) -> bool {
+        let times = backup_of(&base.name).and_then(time_of_id).zip(time_of_id(self.backup));
+        times.is_some_and(|(written_ms, now_ms)| written_ms.abs_diff(now_ms) < OUTDATED_BASE_MS_MAX)
     }
 
     async fn write(&self, content: &impl Serialize) -> Result<Object, Error> {

@@ -148,7 +148,7 @@ impl Repository {
     async fn list(&self, folder: &str) -> Result<Vec<(String, ObjectMeta)>, Error> {
         let objects: Vec<_> = self.objects().await?.list(Some(&Path::from(folder))).try_collect().await?;
         let with_ids = objects.into_iter().filter_map(|object| {
-            let id = object.location.as_ref().split('/').nth(1)?.to_owned();
+            let id = backup_of(object.location.as_ref())?.to_owned();
             time_of_id(&id).map(|_| (id, object))
         });
         Ok(with_ids.collect())
@@ -168,4 +168,9 @@ pub(crate) fn manifest_name(id: &str) -> String {
 
 pub(crate) fn rows_name(id: &str, region: u64, number: usize) -> String {
     format!("{ROWS}/{id}/{region}-{number}")
+}
+
+/// Returns the id of the backup that has written the object with this name.
+pub(crate) fn backup_of(name: &str) -> Option<&str> {
+    name.split('/').nth(1)
 }

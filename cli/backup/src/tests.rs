@@ -69,6 +69,23 @@ async fn a_long_series_of_backups_stays_exact_and_small() {
 }
 
 #[tokio::test]
+async fn daily_backups_forget_a_deleted_row_and_still_share_the_unchanged_parts() {
+    let (repository, mut rows) = (Repository::in_memory(), random_rows(1_000, &mut StdRng::seed_from_u64(1)));
+    let mut last = back_up(&repository, 0, &rows, None).await;
+    let (deleted, _) = rows.pop_first().unwrap();
+    for day in 1..=7 {
+        last = back_up(&repository, day * DAY_MS, &rows, Some(&last)).await;
+        assert!(last.added_bytes() < last.bytes() / 10, "{last:?}");
+        let base: Rows = repository.get(&last.regions[&1][0].base.name).await.unwrap();
+        assert_eq!(base.contains_key(&deleted), day < 6, "day {day}");
+    }
+    prune(&repository, &Retention::KeepNewest(1), false, 7 * DAY_MS).await.unwrap();
+    assert_eq!(read(&repository, &last.id).await.unwrap(), rows);
+    let stored: u64 = repository.list_rows().await.unwrap().iter().map(|(_, object)| object.size).sum();
+    assert_eq!(stored, last.bytes());
+}
+
+#[tokio::test]
 async fn a_backup_does_not_inherit_damage() {
     let (repository, rows) = (Repository::in_memory(), random_rows(200, &mut StdRng::seed_from_u64(1)));
     let first = back_up(&repository, 0, &rows, None).await;

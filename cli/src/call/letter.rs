@@ -11,8 +11,8 @@ use tonic::{Request, Status};
 /// Time limit of the search. Short, because the search only adds details to an error that is already known.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Searches for the dead letter of the message that has failed with `status`, and records the result in `failure`. If `agent` is empty, searches
-/// the dead letters of all agents.
+/// Searches for the dead letter of the message that has failed with `status`, and records the result in `failure`.
+/// If `agent` is empty, searches the dead letters of all agents.
 pub async fn look_for(client: &Client, agent: &str, status: &Status, failure: &mut CallFailure) {
     // An error without an id is not the result of a message.
     let Some(message_id) = status.metadata().get("afdg-message-id").and_then(|id| id.to_str().ok()) else {

@@ -26,7 +26,10 @@ use afdg_proto::{
 };
 use afdg_router::Router;
 use afdg_runtime::{Apart, CLOCK_OFF_MS_MAX, ClusterClock};
-use afdg_types::{GridError, limits::CALL_TIMEOUT_MS_MAX, limits::LIST_AUDIT_MAX};
+use afdg_types::{
+    GridError,
+    limits::{CALL_TIMEOUT_MS_MAX, LIST_AUDIT_MAX},
+};
 use std::{sync::Arc, time::Duration};
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import grpc
+import pytest
 
 from support import stubs
 from support.grid import Grid
@@ -35,6 +36,7 @@ def test_a_customer_cant_confirm_her_own_payment(afdg: Path, scratch: Path, as_a
         for who in ["provider", "admin"]:
             shop.grid.output("call", ORDER, "Credit", '{"cents":1}', token_of(who))
         assert shop.grid.json("call", ORDER, "Get", token_of("ann")) == {"value": "7"}
+        check_record(shop.grid)
 
 
 def token_of(subject: str) -> str:
@@ -93,3 +95,22 @@ def check_ports(shop: PublicGrid) -> None:
             next(stub.Pipe(iter([grid_pb2.PipeRequest(id=1, call=call)]), metadata=as_ann)),
         ]:
             assert DENIED.encode() in response.SerializeToString()
+
+
+def check_record(grid: Grid) -> None:
+    """A record's id can be guessed, so an attach must not get around the method's rule."""
+    grid.output("topic", "publish", "refunds", "--key=ann", "--header=refund-id=r1", '{"cents":3}')
+    grid.answer("call", ORDER, "Get", until=lambda answer: answer.get("value") == "10")
+    # The first generation is also the subscription's id.
+    [generation] = [subscription["generation"] for subscription in grid.lines("subscription", "list")]
+    key = f'record:{generation}:{generation}:refunds "ann" "r1"'
+    request = grid_pb2.AttachRequest(agent=ORDER, idempotency_key=key)
+    with grpc.insecure_channel(grid.listen["extension"], CHANNEL_OPTIONS) as channel:
+
+        def attach(subject: str) -> str:
+            metadata = [("authorization", f"Bearer {jwt(TOKEN_SECONDS, subject)}")]
+            return grid_pb2_grpc.GridStub(channel).Attach(request, metadata=metadata).message_id
+
+        assert attach("admin")
+        with pytest.raises(grpc.RpcError, match="name the message's method"):
+            attach("ann")

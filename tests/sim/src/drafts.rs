@@ -1,11 +1,12 @@
-//! Writers that ask a model within a named limit, emit its tokens, and expire. `clients/drafts.rs` calls them.
+//! Writers that ask a model within a named limit, emit its tokens, and expire or delete themselves.
+//! `clients/drafts.rs` calls them.
 
 use crate::{events::Events, faults::CLOCK_JUMPS};
 use afdg_agent::{Action, AgentError, AgentType, Attempt, Context, Cursor, Output, Updates, async_trait};
 use afdg_types::sometimes;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
-use v1::{Job, Token, WatchRequest, WriterAgent};
+use v1::{Job, Token, WatchRequest, WriterAgent, WriterCalls};
 
 pub mod v1 {
     afdg_agent::include_agent!("drafts.v1");
@@ -17,6 +18,7 @@ pub const AT_ONCE: u32 = 2;
 /// As declared.
 pub const EXPIRE_AFTER_MS: u64 = 2_000;
 
+const REMINDER_DELAY: Duration = Duration::from_secs(1);
 const TOKENS: Output<(u64, u32)> = Output::new("tokens");
 const TOKEN_COUNT: u32 = 4;
 const TOKEN_TIME: Duration = Duration::from_millis(30);
@@ -78,6 +80,25 @@ impl WriterAgent for Model {
 
     async fn read(&self, ctx: &mut Context, _: Job) -> Result<Job, AgentError> {
         Ok(Job { number: ctx.entity("number").value().await?.unwrap_or_default(), ..Job::default() })
+    }
+
+    async fn plan(&self, ctx: &mut Context, job: Job) -> Result<Job, AgentError> {
+        ctx.entity("plan").set_value(&job.number).await?;
+        ctx.send_after(REMINDER_DELAY, WriterCalls::remind(ctx.key(), job.clone()))?;
+        Ok(job)
+    }
+
+    async fn remind(&self, ctx: &mut Context, job: Job) -> Result<(), AgentError> {
+        if ctx.entity("plan").value().await? != Some(job.number) {
+            ctx.entity("number").set_value(&job.number).await?;
+        }
+        Ok(())
+    }
+
+    async fn discard(&self, ctx: &mut Context, job: Job) -> Result<Job, AgentError> {
+        let reminded = self.read(ctx, job).await?;
+        ctx.delete_self().await?;
+        Ok(reminded)
     }
 
     async fn watch(

@@ -1,4 +1,5 @@
 //! Calls more [writers](crate::drafts) than their limit allows at once, follows their tokens, and lets them expire.
+//! Deletes another one again and again.
 
 use super::{
     Client, Stage,
@@ -18,9 +19,10 @@ use afdg_proto::pb::{
     admin::{SetLimitRequest, limits_client::LimitsClient},
     v1::CallRequest,
 };
-use afdg_types::{Feature, sometimes};
+use afdg_types::{CallError, Feature, Reason, sometimes};
 use anyhow::{Context, Result, ensure};
-use futures::future::try_join_all;
+use bytes::Bytes;
+use futures::future::{try_join, try_join_all};
 use prost::Message;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -33,6 +35,7 @@ const WRITERS: u64 = 8;
 const BUSY_WRITERS: u64 = 4;
 const FOLLOWED_WRITERS: u64 = 2;
 const STREAM_MS_MAX: u64 = 3_000;
+const DISCARD_PAUSE_MS_MAX: u64 = 200;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The clocks of two nodes differ by at most this much.
 const TOLERANCE_MS: u64 = 100;
@@ -54,7 +57,8 @@ impl Client {
                 sleep(RETRY_PAUSE).await;
             }
             self.set_limit().await?;
-            try_join_all((0..WRITERS).map(|writer| self.keep_drafting(writer))).await?;
+            let drafting = try_join_all((0..WRITERS).map(|writer| self.keep_drafting(writer)));
+            try_join(drafting, self.keep_discarding()).await?;
             self.board.finish(Stage::Settle).await;
             self.await_expiry().await
         };
@@ -83,15 +87,9 @@ impl Client {
     async fn keep_drafting(&self, writer: u64) -> Result<()> {
         for number in 1.. {
             let began_ns = self.now_ns();
-            let call = CallRequest {
-                agent: format!("{WRITER}/{writer}"),
-                method: "Write".to_owned(),
-                request: Job { number, ..Job::default() }.encode_to_vec().into(),
-                idempotency_key: format!("job-{number}"),
-                timeout_ms: TIMEOUT_MS,
-                max_staleness_ms: None,
-            };
-            self.call_surely(&call).await.with_context(|| format!("job {number} of writer {writer}"))?;
+            self.give_job(writer, "Write", number)
+                .await
+                .with_context(|| format!("job {number} of writer {writer}"))?;
             let idle_ms_max = if writer < BUSY_WRITERS { EXPIRE_AFTER_MS / 4 } else { 2 * EXPIRE_AFTER_MS };
             sleep(Duration::from_millis(self.random(idle_ms_max))).await;
             let stored = self.read_job(writer).await;
@@ -108,6 +106,48 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// A deletion that has erased the reply to a plan must also have ended its reminder.
+    async fn keep_discarding(&self) -> Result<()> {
+        let is_erased = async |number| match self.give_job(WRITERS, "Plan", number).await {
+            Err(CallError::Grid(error)) if error.reason == Reason::ReplyErased => Ok(true),
+            result => result.map(|_| false).with_context(|| format!("plan {number}")),
+        };
+        let mut erased = BTreeSet::new();
+        for number in 1.. {
+            is_erased(number).await?;
+            let response = self.give_job(WRITERS, "Discard", number).await;
+            let reminded = match response {
+                // The writer has expired before the repeat.
+                Err(CallError::Grid(error)) if error.reason == Reason::ReplyErased => 0,
+                response => {
+                    Job::decode(response.with_context(|| format!("discarding plan {number}"))?)?.number
+                }
+            };
+            ensure!(!erased.contains(&reminded), "the reminder of plan {reminded} has outlived its deletion");
+            if is_erased(number).await? {
+                sometimes!("replies erased");
+                erased.insert(number);
+            }
+            if self.board.stage() != Stage::Load {
+                break;
+            }
+            sleep(Duration::from_millis(self.random(DISCARD_PAUSE_MS_MAX))).await;
+        }
+        Ok(())
+    }
+
+    async fn give_job(&self, writer: u64, method: &str, number: u64) -> Result<Bytes, CallError> {
+        let call = CallRequest {
+            agent: format!("{WRITER}/{writer}"),
+            method: method.to_owned(),
+            request: Job { number, ..Job::default() }.encode_to_vec().into(),
+            idempotency_key: format!("{method}-{number}"),
+            timeout_ms: TIMEOUT_MS,
+            max_staleness_ms: None,
+        };
+        self.call_surely(&call).await
     }
 
     async fn await_expiry(&self) -> Result<()> {

@@ -18,6 +18,7 @@ use afdg_proto::{
 };
 use afdg_types::{CallError, Feature, Reason, sometimes};
 use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
@@ -254,7 +255,7 @@ impl Client {
         let call = call_of(trip, "Refuse", note.encode_to_vec());
         // A repeated send may get the recorded refusal.
         let result = match self.send_surely(&call).await {
-            Ok(()) => self.call_surely(&call).await,
+            Ok(()) => self.call_surely(&call).await.map(drop),
             refusal => refusal,
         };
         let is_declined = result.as_ref().is_err_and(|error| error.reason() == DECLINED);
@@ -304,11 +305,11 @@ impl Client {
         self.clone().read_all::<Notes>(agent).await.notes
     }
 
-    pub(super) async fn call_surely(&self, call: &CallRequest) -> Result<(), CallError> {
+    pub(super) async fn call_surely(&self, call: &CallRequest) -> Result<Bytes, CallError> {
         let send = || async {
             self.grids[self.any_extension()].clone().call(limited(call.clone(), TIMEOUT_MS)).await
         };
-        self.retry(send).await.map(drop)
+        Ok(self.retry(send).await?.response)
     }
 
     /// Sends the message of a call. The call then only waits for its result.
