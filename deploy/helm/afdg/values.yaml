@@ -280,14 +280,15 @@ exports: []
 connect:
   enabled: false
   replicas: 2
-  # An image with Kafka 3.9 or newer and your connectors, such as quay.io/debezium/connect or apache/kafka.
+  # An image with Kafka 3.9 or newer and your connectors, such as quay.io/debezium/connect or apache/kafka. It needs
+  # Kafka's jar connect-basic-auth-extension, `sh`, `bash` and `base64`.
   image:
     repository: ""
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
-  # Starts a worker with /etc/connect/worker.properties. The default needs `sh`, `java`, and Kafka's jars in
-  # $KAFKA_HOME/libs or /opt/kafka/libs. It passes $KAFKA_OPTS to Java.
+  # Starts a worker with /etc/connect/worker.properties. The default needs `java`, and Kafka's jars in
+  # $KAFKA_HOME/libs or /opt/kafka/libs. It passes $KAFKA_OPTS to Java. Another command must keep $JAVA_TOOL_OPTIONS.
   command: []
   # The folders with connectors, separated by commas. The default is that of Debezium's image.
   pluginPath: /kafka/connect
@@ -299,7 +300,12 @@ connect:
   environmentSecret: ""
   # Name of a secret with the key `token`, which identifies the workers instead of cert:afdg-connect.
   tokenSecret: ""
-  # Who can use REST besides `kubectl port-forward`, as a list of `from` peers. They control the workers.
+  # The password of the user `connect` for REST.
+  restToken:
+    # Name of a secret with the key `token`: ASCII without spaces or backslashes. By default, the chart generates one, as
+    # for `peerToken`.
+    existingSecret: ""
+  # Who can connect to REST besides `kubectl port-forward`, as a list of `from` peers.
   clients: []
   # Prefers the machines of extensions.
   nearExtensions: true

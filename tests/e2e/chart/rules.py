@@ -22,6 +22,7 @@ SECRETS_MADE_BY_HAND = {
     "shared": {"token", "accepted"},
     "operator": {"token"},
     "metrics": {"token"},
+    "rest": {"token"},
     "public-certificate": CERTIFICATE,
 } | {f"behind-a-proxy-afdg-tls-{role}": CERTIFICATE for role in ROLES}
 CONFIG_MAPS_OF_KUBERNETES = {"kube-root-ca.crt"}

@@ -161,3 +161,19 @@ def test_upgrades_repeat_a_restore_until_it_has_succeeded(cluster, day, succeede
     done = cluster.render("--is-upgrade", "--set=restore.existingClaim=backups")
     assert done.returncode == 0, done.stderr
     assert ("name: afdg-restore" in done.stdout) == is_repeated
+
+
+def test_an_upgrade_creates_the_token_for_connect_and_then_keeps_it(cluster):
+    name = "afdg-connect-rest-token"
+
+    def token():
+        connect = "connect.enabled=true,connect.image.repository=kafka,connect.image.tag=4"
+        done = cluster.render("--is-upgrade", f"--set=extension.kafka.enabled=true,{connect}")
+        assert done.returncode == 0, done.stderr
+        [secret] = [one for one in yaml.safe_load_all(done.stdout) if one and one["metadata"]["name"] == name]
+        return secret["data"]["token"]
+
+    first = token()
+    assert token() != first
+    cluster.put("Secret", name, data={"token": first})
+    assert token() == first

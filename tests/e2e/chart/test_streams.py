@@ -1,12 +1,14 @@
 """The chart's Connect workers and exports, rendered without a cluster."""
 
 import base64
+import json
 import re
 import subprocess
 
 import pytest
 
-from support.chart import EVERYTHING, OPEN, WITHOUT_TLS, render
+from support.basic_auth import EXTENSION
+from support.chart import EVERYTHING, OPEN, WITHOUT_TLS, Refused, render
 from support.manifests import pod_spec
 from support.tools import ROOT
 
@@ -37,6 +39,7 @@ def test_the_workers_have_the_shipped_properties():
         "listeners": "http://:8083",
         "rest.advertised.host.name": "${env:WORKER_HOST}",
         "plugin.path": "/kafka/connect",
+        "rest.extension.classes": EXTENSION,
     } | {f"{client}security.protocol": "PLAINTEXT" for client in CLIENTS}
 
 
@@ -61,7 +64,9 @@ def test_all_clients_of_a_worker_have_its_identity(uses_tls, token, protocol):
         assert (f"{client}ssl.keystore.key" in properties) != bool(token)
     [worker] = pod_spec(found["Deployment", "afdg-connect"])["containers"]
     used = set(re.findall(r"\$\{env:(\w+)}", " ".join(properties.values())))
-    assert used == {variable["name"] for variable in worker["env"] if "valueFrom" in variable}
+    assert used | {"REST_TOKEN"} == {
+        variable["name"] for variable in worker["env"] if "valueFrom" in variable
+    }
 
 
 def test_the_key_of_the_workers_is_in_the_format_that_java_reads():
@@ -86,6 +91,34 @@ def test_only_workers_and_named_clients_reach_rest():
         {"from": [{"podSelector": policy["podSelector"]}, *clients], "ports": [{"port": "rest"}]}
     ]
     assert "type" not in found["Service", "afdg-connect"]["spec"]
+
+
+def test_the_token_for_rest_is_only_in_its_secret():
+    def secret_of(found):
+        [worker] = pod_spec(found["Deployment", "afdg-connect"])["containers"]
+        [variable] = [variable for variable in worker["env"] if variable["name"] == "REST_TOKEN"]
+        assert worker["startupProbe"]["exec"] == worker["livenessProbe"]["exec"]
+        assert worker["startupProbe"]["exec"] == worker["readinessProbe"]["exec"]
+        return variable["valueFrom"]["secretKeyRef"]["name"]
+
+    found = documents()
+    encoded = found.pop(("Secret", secret_of(found)))["data"]["token"]
+    others = json.dumps(list(found.values()))
+    assert encoded not in others and base64.b64decode(encoded).decode() not in others
+    found = documents({"restToken": {"existingSecret": "own"}})
+    assert secret_of(found) == "own" and ("Secret", "afdg-connect-rest-token") not in found
+
+
+@pytest.mark.parametrize(("own", "added"), [("", ""), ("a.B", ",a.B"), (f"a.B, {EXTENSION}", ",a.B")])
+def test_other_extensions_of_rest_keep_the_authentication(own, added):
+    properties = properties_of(documents({"properties": {"rest.extension.classes": own}}))
+    assert properties["rest.extension.classes"] == EXTENSION + added
+
+
+def test_workers_must_sign_their_requests():
+    documents({"properties": {"connect.protocol": "sessioned"}})
+    with pytest.raises(Refused, match="remove connect.protocol"):
+        documents({"properties": {"connect.protocol": "compatible"}})
 
 
 def test_each_export_has_a_pod_that_follows_its_topic():

@@ -12,7 +12,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from support import tools
+from support import basic_auth, tools
 
 PAUSE = "registry.example.com/pause:1"
 KCAT = "registry.example.com/kcat:1"
@@ -86,13 +86,13 @@ def write_kcat(archive: Path) -> None:
 
 def write_connect(archive: Path) -> None:
     """Writes an image with the layout of Apache Kafka's, from this machine's Java and the tests' jars."""
-    jars = {f"opt/kafka/libs/{jar.name}": jar for jar in tools.kafka_3().glob("*.jar")}
+    jars = {f"opt/kafka/libs/{jar.name}": jar for jar in basic_auth.connect_jars()}
     home = Path(shutil.which("java") or "java").resolve().parents[1]
     # Some of Debian's links lead to optional packages.
     files = [file for part in ["conf", "lib"] for file in (home / part).rglob("*") if file.is_file()]
     # The image's PATH has /usr/local/bin, and Java finds its files beside that.
     java = {f"usr/local/{file.relative_to(home)}": file for file in files}
-    programs = {"usr/local/bin/java": home / "bin/java"} | _of_machine("sh")
+    programs = {"usr/local/bin/java": home / "bin/java"} | _of_machine("sh", "bash", "base64")
     for library in ["server/libjvm.so", "libzip.so"]:
         java |= _libraries_of(home / "lib" / library, "")
     _write(archive, CONNECT, programs, ["sh"], data=jars | java)

@@ -1,5 +1,6 @@
 """Connect workers and an export, with TLS and access rules."""
 
+import base64
 import json
 
 import pytest
@@ -11,6 +12,7 @@ pytestmark = pytest.mark.kubernetes
 
 REST = "http://127.0.0.1:8083"
 FORWARD = f"kubectl --namespace {NAMESPACE} port-forward service/afdg-connect 8083"
+STATUS_ONLY = ["--output", "/dev/null", "--write-out", "%{http_code}"]
 # Every worker has this file.
 FILE = "/etc/connect/log4j.properties"
 CONNECTOR = {
@@ -53,7 +55,10 @@ def test_a_file_goes_through_workers_and_an_export_to_a_volume(grid: HelmRelease
 
     with grid.port_forward(FORWARD):
         request = ["--request", "PUT", "--data", json.dumps(CONNECTOR), f"{REST}/connectors/file/config"]
-        grid.cluster.wait_until("the connector is created", lambda: succeeds(*request))
+        token = base64.b64decode(grid.get("secret/afdg-connect-rest-token")["data"]["token"]).decode()
+        user = ["--user", f"connect:{token}"]
+        grid.cluster.wait_until("the connector is created", lambda: succeeds(*user, *request))
+        assert grid.cluster.run("curl", "--silent", "--noproxy", "*", *STATUS_ONLY, *request) == "401"
 
     def exported() -> list[str]:
         script = """for file in /var/lib/afdg-exports/exports/lines-*/0/*.jsonl; do

@@ -169,6 +169,7 @@ EVERYTHING = {
         "properties": {"group.id": "second"},
         "clientProperties": {"client.rack": "a"},
         "environmentSecret": "databases",
+        "restToken": {"existingSecret": "rest"},
         "clients": [{"podSelector": {"matchLabels": {"app": "admin"}}}],
         "podTemplate": {"metadata": {"annotations": {"team": "grid"}}},
     },

@@ -77,12 +77,29 @@ ssl.keystore.key: ${env:GRID_KEY}
 {{- range $name, $value := $connect.properties }}
 {{- $_ := set $properties $name $value }}
 {{- end }}
+{{- /* Other extensions must not replace the authentication. */}}
+{{- $extensions := get $properties "rest.extension.classes" | toString | nospace | splitList "," }}
+{{- $extensions = prepend $extensions "org.apache.kafka.connect.rest.basic.auth.extension.BasicAuthSecurityRestExtension" }}
+{{- $_ := set $properties "rest.extension.classes" ($extensions | compact | uniq | join ",") }}
 {{- range $name, $value := $properties }}
 {{- /* Helm would print large numbers with an exponent. */}}
 {{- with kindIs "string" $value | ternary $value (toJson $value) }}
 {{ $name }}={{ . | replace "\\" "\\\\" | replace "\n" "\\n" }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* A script for bash that requests /health. With `httpGet` or curl, the token would be in the pod's specification or in
+the arguments of a process. The script is not in the config map, which a rollback replaces under running pods. */}}
+{{- define "afdg.connectProbe" -}}
+set -e
+token=$(printf %s "$REST_TOKEN")
+credentials=$(printf connect:%s "$token" | base64)
+exec 3<>/dev/tcp/127.0.0.1/8083
+printf 'GET /health HTTP/1.0\r\nAuthorization: Basic %s\r\n\r\n' "${credentials//[[:space:]]}" >&3
+read -r -t 14 _ status _ <&3
+echo "/health: $status"
+[ "$status" = 200 ]
 {{- end }}
 
 {{/* The files in /etc/connect.
@@ -92,7 +109,22 @@ broker, and connect-distributed.sh logs to files. */}}
 {{- define "afdg.config.connect" -}}
 worker.properties: |
   {{- include "afdg.connectProperties" . | trim | nindent 2 }}
+jaas.conf: |
+  KafkaConnect {
+    org.apache.kafka.connect.rest.basic.auth.extension.PropertyFileLoginModule required file="/tmp/rest-users";
+  };
 start.sh: |
+  token=$(printf %s "$REST_TOKEN")
+  case "$token" in "" | *[![:graph:]]* | *\\*)
+    echo "the token for REST is empty, or has spaces or backslashes: correct its secret" >&2
+    exit 1 ;;
+  esac
+  # Kafka admits everyone if this file is empty.
+  (umask 077 && printf 'connect=%s\n' "$token" > /tmp/rest-users) || exit 1
+  # Java reads this variable whichever command starts it. Later options take precedence.
+  export JAVA_TOOL_OPTIONS="-Djava.security.auth.login.config=/etc/connect/jaas.conf $JAVA_TOOL_OPTIONS"
+  # The arguments are connect.command.
+  [ $# = 0 ] || exec "$@"
   case "$WORKER_HOST" in *:*) WORKER_HOST="[$WORKER_HOST]" ;; esac
   exec java -XX:MaxRAMPercentage=60 -XX:+ExitOnOutOfMemoryError -Djava.awt.headless=true \
     -Dlog4j.configuration=file:/etc/connect/log4j.properties \

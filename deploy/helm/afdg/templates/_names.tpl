@@ -48,6 +48,10 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version | replace "+" "_" }
 {{- end }}
 {{- end }}
 
+{{- define "afdg.connectRestTokenSecret" -}}
+{{ (.Values.connect.restToken).existingSecret | default (printf "%s-connect-rest-token" (include "afdg.fullname" .)) }}
+{{- end }}
+
 {{- define "afdg.metricsTokenSecret" -}}
 {{ (.Values.metricsToken).existingSecret | default (printf "%s-metrics-token" (include "afdg.fullname" .)) }}
 {{- end }}

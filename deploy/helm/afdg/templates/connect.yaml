@@ -6,9 +6,12 @@
 {{- if not (and ($connect.image).repository (or $connect.image.tag $connect.image.digest)) }}
 {{- fail "Connect needs an image: set connect.image.repository, and connect.image.tag or connect.image.digest" }}
 {{- end }}
+{{- if ne (get ($connect.properties | default dict) "connect.protocol" | default "sessioned" | toString | lower) "sessioned" }}
+{{- fail "only the protocol `sessioned` authenticates requests between Connect's workers: remove connect.protocol from connect.properties" }}
+{{- end }}
 {{- $role := dict "root" . "role" "connect" "values" $connect }}
 {{- $name := printf "%s-connect" (include "afdg.fullname" .) }}
-# REST needs no credentials, so this service is never reachable from outside the cluster.
+# REST has no TLS, so this service is never reachable from outside the cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,7 +61,7 @@ spec:
 {{ include "afdg.disruptionBudget" $role }}
 {{- if .Values.networkPolicy.enabled }}
 ---
-# Whoever reaches REST controls the workers, with their secrets and their identity. Workers forward requests to each other.
+# Workers forward requests to each other.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -111,12 +114,17 @@ spec:
     - name: worker
       image: {{ include "afdg.image" (dict "image" $connect.image) }}
       imagePullPolicy: {{ $connect.image.pullPolicy | default "IfNotPresent" }}
-      command: {{ $connect.command | default (list "sh" "/etc/connect/start.sh") | toJson }}
+      command: {{ concat (list "sh" "/etc/connect/start.sh") ($connect.command | default list) | toJson }}
       env:
         - name: WORKER_HOST
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: REST_TOKEN
+          valueFrom:
+            secretKeyRef:
+              name: {{ include "afdg.connectRestTokenSecret" . }}
+              key: token
         {{- $keys := dict }}
         {{- if include "afdg.clientsUseTls" . }}
         {{- $keys = dict "GRID_AUTHORITY" "ca.crt" }}
@@ -146,19 +154,20 @@ spec:
       ports:
         - name: rest
           containerPort: 8083
+      {{- $probe := dict "command" (list "bash" "-c" (include "afdg.connectProbe" .)) | toJson }}
       # The start scans all plugins. /health responds after at most 10 s, and fails if the worker is stuck.
       startupProbe:
-        httpGet: {path: /health, port: rest}
+        exec: {{ $probe }}
         periodSeconds: 5
         timeoutSeconds: 15
         failureThreshold: 120
       livenessProbe:
-        httpGet: {path: /health, port: rest}
+        exec: {{ $probe }}
         periodSeconds: 20
         timeoutSeconds: 15
         failureThreshold: 15
       readinessProbe:
-        httpGet: {path: /health, port: rest}
+        exec: {{ $probe }}
         periodSeconds: 10
         timeoutSeconds: 15
         failureThreshold: 3
@@ -170,7 +179,7 @@ spec:
         - name: config
           mountPath: /etc/connect
           readOnly: true
-        # Java unpacks the libraries for compression here.
+        # For the file with the password of REST, and the libraries for compression that Java unpacks.
         - name: tmp
           mountPath: /tmp
   volumes:

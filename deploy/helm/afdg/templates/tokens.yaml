@@ -5,6 +5,9 @@
 {{- if not (.Values.metricsToken).existingSecret }}
 {{- $names = append $names (include "afdg.metricsTokenSecret" .) }}
 {{- end }}
+{{- if and (.Values.connect).enabled (not ((.Values.connect).restToken).existingSecret) }}
+{{- $names = append $names (include "afdg.connectRestTokenSecret" .) }}
+{{- end }}
 {{- range $name := $names }}
 {{- $existing := lookup "v1" "Secret" $.Release.Namespace $name }}
 ---
