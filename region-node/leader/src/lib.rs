@@ -92,5 +92,5 @@ pub use overlay::{Overlay, TurnNumber};
 pub use pace::{QueuedHandler, RunningHandler, RunningHandlers};
 pub use partitions::requested_partition;
 pub use program::{Program, outline_of};
-pub use review::{Review, Reviewed};
+pub use review::{Review, Reviewed, awaits_trim};
 pub use transactions::StoredPart;

@@ -168,6 +168,16 @@ impl Review {
     }
 }
 
+/// Returns `true` if the rows have a partition of a deleted topic, or deleted records, which a later review removes.
+pub fn awaits_trim(rows: &dyn Rows, topics: &Topics) -> Result<bool, RowsError> {
+    for (partition, head) in partitions::heads(rows, None, usize::MAX)? {
+        if topics.with_id(partition.topic).is_err() || has_deleted_records(rows, partition, head)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns `true` if the partition stores a compacted record or a whole segment that no reader can get.
 fn has_deleted_records(rows: &dyn Rows, partition: PartitionId, head: Head) -> Result<bool, RowsError> {
     if head.front.is_none() {

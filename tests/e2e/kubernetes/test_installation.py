@@ -22,6 +22,8 @@ def test_the_commands_of_the_docs_install_a_working_grid(grid: HelmRelease, page
     forward, _, commands = notes.strip().partition("\n\n")[0].partition(" &\n")
     with grid.port_forward(forward):
         assert '"500"' in grid.cluster.shell(commands)
+        anonymous = 'rm "$AFDG_TLS"/tls.*\nafdg audit list 2>&1 || true'
+        assert "you are 'anonymous'" in grid.cluster.shell(f"{commands}\n{anonymous}")
 
 
 @pytest.mark.parametrize("network", [IPV6], ids=["ipv6"])

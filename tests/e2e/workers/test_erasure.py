@@ -157,6 +157,26 @@ def test_each_kind_of_deletion_hides_everything_and_a_purge_removes_the_bytes(gr
     grid.fails(*ann.message("call", "Set"), saying="REPLY_ERASED")
 
 
+def test_a_purge_removes_the_records_of_a_deleted_key_and_of_a_deleted_topic(grid: Grid) -> None:
+    kept, ann = people = [Person(grid, f"{CUSTOMER}/{key}") for key in ["kept", "ann"]]
+    hasty = ["--compact-after=1s", "--compact-within=2s"]
+    grid.output("topic", "create", "people", "--partitions=1", "--compact", *hasty, REASON)
+    for person in people:
+        grid.output("topic", "publish", "people", f"--key={person.agent}", person.request)
+    grid.output("topic", "publish", "people", "--tombstone", ann.agent)
+    grid.lines("topic", "read", "people", until=lambda records: len(records) == 2)
+    grid.output("cluster", "purge", REASON)
+    assert (ann.files(), kept.files()) == (set(), set(NODES))
+
+    bob = Person(grid, f"{CUSTOMER}/bob")
+    grid.output("topic", "create", "visits", "--partitions=1", REASON)
+    grid.output("topic", "publish", "visits", bob.request)
+    for topic in ["people", "visits"]:
+        grid.output("topic", "delete", topic, REASON)
+    grid.output("cluster", "purge", REASON)
+    assert not kept.files() and not bob.files()
+
+
 def test_a_turn_that_runs_again_gets_the_answer_of_a_deleted_agent_or_is_stuck(grid: Grid) -> None:
     def begin(key: str) -> None:
         desk = f"{DESK}/{key}"
@@ -220,8 +240,12 @@ def test_the_bytes_leave_the_files_without_a_command(afdg: Path, scratch: Path) 
         grid.output("cluster", "set", "ids_kept_s=60", "router_ids_kept_s=10", REASON)
         kept, ann = people = [Person(grid, f"{CUSTOMER}/{key}") for key in ["kept", "ann"]]
         in_parallel(Person.write, people)
-        grid.output("agent", "delete", ann.agent, REASON)
-        assert ann.files() == set(NODES)
-        grid.wait("the bytes are gone", lambda: not ann.files(), seconds=180, pause_seconds=1)
+        grid.wait("all nodes have the bytes", lambda: ann.files() == set(NODES))
+        grid.kill("node-3")
+        grid.repeat("agent", "delete", ann.agent, REASON)
+        grid.wait("the bytes are gone", lambda: ann.files() == {"node-3"}, seconds=180, pause_seconds=1)
+        grid.start_and_wait("node-3")
+        grid.wait("the bytes have left the last node", lambda: not ann.files(), seconds=60, pause_seconds=1)
         assert kept.files() == set(NODES)
-        assert all(grid.metrics(node)["afdg_purge_age_seconds"] < 60 for node in NODES)
+        for node in NODES:
+            grid.wait(f"{node} reports it", lambda n=node: grid.metrics(n)["afdg_purge_age_seconds"] < 30)

@@ -1,4 +1,5 @@
-//! Rewrites a server's log and rows, so that its files contain nothing that was deleted or replaced before.
+//! Rewrites a server's log and rows, and waits for the removal of its deleted segments, so that its files contain
+//! nothing that was deleted or replaced before.
 
 use super::ReplicaHost;
 use std::time::Duration;
@@ -9,6 +10,8 @@ use tokio::time::Instant;
 pub enum PurgeError {
     #[error("the log can't be shortened, because the regions {0:?} still need its old entries")]
     LogNeeded(Vec<u64>),
+    #[error("a backup or a copy of a replica still needs the files of deleted records")]
+    SegmentsNeeded,
     #[error("the rows can't be copied: {0}")]
     NotCopied(String),
 }
@@ -31,7 +34,20 @@ impl ReplicaHost {
         let records = wal.durable_records();
         wal.end_segment();
         self.checkpoint_until(|| (wal.first_record() < records).then(|| wal.oldest_groups())).await?;
+        self.await_removals().await?;
         self.shared.compaction.copy().await.map_err(PurgeError::NotCopied)
+    }
+
+    /// Waits until the segments that are deleted by now have no files.
+    async fn await_removals(&self) -> Result<(), PurgeError> {
+        let (policy, deleted) = (self.shared.config.checkpoints, self.segment_store().obsolete());
+        let removed = async {
+            while !self.segment_store().obsolete().is_disjoint(&deleted) {
+                tokio::time::sleep(Duration::from_millis(policy.look_every_ms)).await;
+            }
+        };
+        let removed = tokio::time::timeout(Duration::from_millis(policy.time_max_ms), removed).await;
+        removed.map_err(|_| PurgeError::SegmentsNeeded)
     }
 
     /// Has the groups that `pending` returns checkpointed, until it returns `None`.

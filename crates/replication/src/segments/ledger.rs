@@ -181,6 +181,11 @@ impl Ledger {
         self.deleted.values().any(|version| *version > self.checkpoints.0)
     }
 
+    /// Returns the files that no row needs, but that are not removed yet.
+    pub fn obsolete(&self) -> impl Iterator<Item = SegmentId> {
+        self.deleted.keys().chain(&self.strays).copied()
+    }
+
     pub fn removable(&self) -> Vec<SegmentId> {
         self.deleted.keys().copied().filter(|id| self.is_removable(*id)).collect()
     }

@@ -5,7 +5,13 @@ use crate::{DiskLevel, ReplicaHost, RowStore, StartError, codec};
 use afdg_runtime::{Disk, OnEnd};
 use afdg_types::segments::{self, Extent, SegmentId};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::{sleep, timeout};
 
 /// Number of the checkpoint schedule's intervals between two rounds of removals. A file is removed within two rounds.
@@ -30,6 +36,15 @@ impl SegmentStore {
     /// Returns the number of segments that wait for a repair.
     pub fn damaged_count(&self) -> usize {
         self.all().values().map(|files| files.ledger().damaged_count()).sum()
+    }
+
+    /// Returns the files of deleted segments and of incomplete copies, with their groups.
+    pub fn obsolete(&self) -> BTreeSet<(u64, SegmentId)> {
+        let mut found = BTreeSet::new();
+        for (group, files) in self.all() {
+            found.extend(files.ledger().obsolete().map(|id| (group, id)));
+        }
+        found
     }
 
     async fn may_have_files(&self, group: u64) -> bool {

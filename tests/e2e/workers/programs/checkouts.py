@@ -32,7 +32,7 @@ class Checkout(afdg.Agent):
     async def watch(self) -> afdg.Updates[int]:
         return afdg.Updates.latest(await self.cents.get())
 
-    @afdg.method(subscribe=afdg.Subscribe("refunds", id_header="refund-id"))
+    @afdg.method(subscribe=afdg.Subscribe("refunds", format="json", id_header="refund-id"))
     async def refunded(self, refund: Refund) -> None:
         self.cents.set(await self.cents.get() + refund.cents)
 
