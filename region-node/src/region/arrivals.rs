@@ -27,23 +27,26 @@ const MESSAGES_MAX: usize = 16_384;
 /// How many times these limits other requests may reach.
 const CONTROLS_TIMES: usize = 2;
 
+/// Boxed, because the queue moves it many times.
+type Queued = Box<Input<ReplyTo>>;
+
 /// Adds inputs to the queue. Cheap to clone.
 #[derive(Clone)]
 pub struct ArrivalSender {
-    inputs: mpsc::Sender<Input<ReplyTo>>,
-    urgent: mpsc::Sender<Input<ReplyTo>>,
+    inputs: mpsc::Sender<Queued>,
+    urgent: mpsc::Sender<Queued>,
     channel_max: Arc<AtomicUsize>,
     reserve: Arc<Mutex<Reserve>>,
 }
 
 pub struct Arrivals {
-    inputs: mpsc::Receiver<Input<ReplyTo>>,
-    urgent: mpsc::Receiver<Input<ReplyTo>>,
-    waiting: FairQueue<Input<ReplyTo>>,
+    inputs: mpsc::Receiver<Queued>,
+    urgent: mpsc::Receiver<Queued>,
+    waiting: FairQueue<Queued>,
     reserve: Reserve,
     /// One for each agent type that has reached its limit. Cleared when an input finds `waiting` empty.
     type_reserves: BTreeMap<String, Reserve>,
-    next_urgent: Option<Input<ReplyTo>>,
+    next_urgent: Option<Queued>,
     scale: LimitScale,
     /// The limit of each channel. A channel's own capacity can't change.
     channel_max: Arc<AtomicUsize>,
@@ -55,7 +58,7 @@ impl ArrivalSender {
         // Lost ones are repeated, so they need not keep their place.
         let is_urgent =
             matches!(&input, Input::Signal { signal: Signal::Probe(_) | Signal::Cancel(Cancel::Turn), .. });
-        let queue = if is_urgent { &self.urgent } else { &self.inputs };
+        let (queue, input) = (if is_urgent { &self.urgent } else { &self.inputs }, Box::new(input));
         let (used, max) = (queue.max_capacity() - queue.capacity(), self.channel_max.load(Relaxed));
         let sent = match used < max || self.reserve.lock().admits(&input, 1, used, max) {
             true => queue.try_send(input),
@@ -64,10 +67,10 @@ impl ArrivalSender {
         match sent {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(input)) => {
-                refuse(input, full("the region's queue of arriving messages is full"));
+                refuse(*input, full("the region's queue of arriving messages is full"));
             }
             Err(mpsc::error::TrySendError::Closed(input)) => {
-                refuse(input, GridError::new(Reason::StaleRoute, "the region has left this node"));
+                refuse(*input, GridError::new(Reason::StaleRoute, "the region has left this node"));
             }
         }
     }
@@ -92,10 +95,13 @@ impl Arrivals {
         let (sender, inputs) = mpsc::channel(Semaphore::MAX_PERMITS);
         let (urgent_sender, urgent) = mpsc::channel(Semaphore::MAX_PERMITS);
         let channel_max = Arc::new(AtomicUsize::new(CHANNEL_MESSAGES_MAX));
-        let waiting = FairQueue::new(agent_type, |input| match input {
-            Input::Message(arrival) => arrival.request.len(),
-            _ => 0,
-        });
+        let waiting = FairQueue::<Queued>::new(
+            |input| agent_type(input),
+            |input| match &**input {
+                Input::Message(arrival) => arrival.request.len(),
+                _ => 0,
+            },
+        );
         (
             ArrivalSender {
                 inputs: sender,
@@ -143,7 +149,7 @@ impl Arrivals {
     /// Returns the next input.
     pub fn next(&mut self) -> Option<Input<ReplyTo>> {
         let urgent = self.next_urgent.take().or_else(|| self.urgent.try_recv().ok());
-        urgent.or_else(|| self.waiting.pop())
+        urgent.or_else(|| self.waiting.pop()).map(|input| *input)
     }
 
     /// Moves inputs from the channel into the fair queue, so that the channel has room for other types.
@@ -154,8 +160,8 @@ impl Arrivals {
         }
     }
 
-    fn enqueue(&mut self, input: Input<ReplyTo>) {
-        let times = if matches!(input, Input::Message(_)) { 1 } else { CONTROLS_TIMES };
+    fn enqueue(&mut self, input: Queued) {
+        let times = if matches!(*input, Input::Message(_)) { 1 } else { CONTROLS_TIMES };
         let agent_type = agent_type(&input);
         if self.waiting.is_empty() {
             self.type_reserves.clear();
@@ -167,7 +173,7 @@ impl Arrivals {
             || !self.reserve.admits(&input, 1, self.waiting.len(), times * self.scale.of(MESSAGES_MAX))
         {
             let error = full(&format!("too many messages for agents of {agent_type} arrive in the region"));
-            return refuse(input, error);
+            return refuse(*input, error);
         }
         self.waiting.push(input);
     }

@@ -219,8 +219,10 @@ impl AccessRules {
     /// Returns whether a caller may know that an agent type exists.
     pub fn may_know<'a>(&self, who: impl Into<Principal<'a>>, agent_type: &str) -> bool {
         let who = who.into();
-        let start = format!("{agent_type}/");
-        self.may_observe(who) || self.calls_of(who).any(|calls| fits_some(&calls.agents, &start))
+        self.may_observe(who) || {
+            let start = format!("{agent_type}/");
+            self.calls_of(who).any(|calls| fits_some(&calls.agents, &start))
+        }
     }
 }
 
