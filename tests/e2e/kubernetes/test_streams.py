@@ -50,11 +50,10 @@ def test_a_file_goes_through_workers_and_an_export_to_a_volume(grid: HelmRelease
     grid.upgrade("--wait", "--timeout=10m")
 
     def succeeds(*arguments: str) -> bool:
-        curl = ["curl", "--fail", "--noproxy", "*", "--header", "Content-Type: application/json"]
-        return grid.cluster.attempt(*curl, *arguments).returncode == 0
+        return grid.cluster.attempt("curl", "--fail", "--noproxy", "*", *arguments).returncode == 0
 
     with grid.port_forward(FORWARD):
-        request = ["--request", "PUT", "--data", json.dumps(CONNECTOR), f"{REST}/connectors/file/config"]
+        request = ["--request", "PUT", "--json", json.dumps(CONNECTOR), f"{REST}/connectors/file/config"]
         token = base64.b64decode(grid.get("secret/afdg-connect-rest-token")["data"]["token"]).decode()
         user = ["--user", f"connect:{token}"]
         grid.cluster.wait_until("the connector is created", lambda: succeeds(*user, *request))

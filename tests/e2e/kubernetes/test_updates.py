@@ -1,14 +1,15 @@
 """Upgrades from a released chart, and while pod 0 of a StatefulSet is down or refilling."""
 
+import functools
 import json
 import shlex
 
 import pytest
+import yaml
 
-from support import tools
-from support.release import FIRST, RELEASES
+from support import programs, tools
 
-from . import documents, load
+from . import documents, images, load
 from .grid import CHART, NAME, HelmRelease
 
 pytestmark = pytest.mark.kubernetes
@@ -16,13 +17,15 @@ pytestmark = pytest.mark.kubernetes
 COUNTER = "counter.v1.Counter/updates"
 SETS = {"catalog": "afdg-catalog", "regionNode": "afdg-region-node"}
 # The first release had no chart.
-WITH_CHART = sorted({release.name for release in RELEASES.iterdir()} - {FIRST})
+WITH_CHART = ["7b29d74", "141487df", "c0c67ee7"]
 
 
 @pytest.mark.parametrize("commit", WITH_CHART)
 def test_a_released_chart_is_upgraded_with_its_values(grid: HelmRelease, commit: str) -> None:
     archive = shlex.join(["git", "-C", str(tools.ROOT), "archive", f"{commit}:{CHART}"])
     grid.cluster.shell(f"mkdir released && {archive} | tar --extract --directory released")
+    tag = yaml.safe_load((grid.cluster.work / "released/Chart.yaml").read_text())["appVersion"]
+    grid.cluster.load_image(functools.partial(images.write_afdg, program=programs.binary_of(commit), tag=tag))
     grid.helm("install", NAME, "./released", "--values=values.yaml", "--wait")
     grid.afdg("call", COUNTER, "Add", '{"delta":7}')
 
@@ -31,6 +34,7 @@ def test_a_released_chart_is_upgraded_with_its_values(grid: HelmRelease, commit:
         grid.wait_until_healthy()
     assert outcomes.errors == []
     grid.helm("test", NAME)
+    assert "open to everyone by rule 1" in grid.afdg("cluster", "upgrade", "--reason=test")
     assert '"7"' in grid.afdg("call", COUNTER, "Get")
 
 
