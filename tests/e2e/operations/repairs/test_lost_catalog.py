@@ -22,6 +22,11 @@ def as_anyone(grid: Grid, extension: str, *arguments: str) -> subprocess.Complet
     return subprocess.run([grid.afdg, *arguments, *connection], capture_output=True, text=True)
 
 
+def late_extension_shows(grid: Grid, *arguments: str) -> bool:
+    connection = ["--endpoint", grid.listen[LATE], "--tls", grid.admin]
+    return subprocess.run([grid.afdg, *arguments, *connection], capture_output=True).returncode == 0
+
+
 def anyone_has_access(grid: Grid) -> bool:
     done = as_anyone(grid, "extension", "agent", "inspect", COUNTERS[0])
     assert done.returncode == 0 or "NOT_AUTHENTICATED" in done.stderr, done.stderr
@@ -61,7 +66,8 @@ def test_a_lost_catalog_is_rebuilt_and_admits_only_its_administrator(afdg: Path)
         until_logged(grid, "the catalog refuses this node", "node-2")
         grid.kill(LATE)
         grid.start(LATE)
-        wait_until("it follows that cluster", lambda: as_anyone(grid, LATE, "node", "list").returncode == 0)
+        wait_until("it follows that cluster", lambda: late_extension_shows(grid, "node", "list"))
+        assert "NOT_AUTHENTICATED" in as_anyone(grid, LATE, "node", "list").stderr
 
         grid.kill("node-2", "node-3")
         rebuild(grid, nodes=[grid.listen["node-1"]], lost_nodes=["node-3"])
@@ -71,7 +77,8 @@ def test_a_lost_catalog_is_rebuilt_and_admits_only_its_administrator(afdg: Path)
         # The extension has kept running.
         grid.repeat("topic", "describe", TOPIC)
         wait_until("callers are refused", lambda: not anyone_has_access(grid))
-        wait_until("by both", lambda: "NOT_AUTHENTICATED" in as_anyone(grid, LATE, "node", "list").stderr)
+        wait_until("the other one returns", lambda: late_extension_shows(grid, "topic", "describe", TOPIC))
+        assert "NOT_AUTHENTICATED" in as_anyone(grid, LATE, "agent", "inspect", COUNTERS[0]).stderr
         assert "anonymous may call *" in grid.output("audit", "list", "-ojson")
 
         grid.start("node-3")
