@@ -102,7 +102,9 @@ def check_record(grid: Grid) -> None:
     grid.output("topic", "publish", "refunds", "--key=ann", "--header=refund-id=r1", '{"cents":3}')
     grid.answer("call", ORDER, "Get", until=lambda answer: answer.get("value") == "10")
     # The first generation is also the subscription's id.
-    [generation] = [one["generation"] for one in grid.lines("subscription", "list") if one["type"] == CHECKOUT]
+    [generation] = [
+        one["generation"] for one in grid.lines("subscription", "list") if one["type"] == CHECKOUT
+    ]
     key = f'record:{generation}:{generation}:refunds "ann" "r1"'
     request = grid_pb2.AttachRequest(agent=ORDER, idempotency_key=key)
     with grpc.insecure_channel(grid.listen["extension"], CHANNEL_OPTIONS) as channel:
