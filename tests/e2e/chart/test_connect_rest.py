@@ -11,7 +11,7 @@ from connect_cases.ports import free_port
 from connect_cases.supervisor import Supervisor, environment
 from connect_cases.workers import JAVA_OPTIONS, MAIN_CLASS
 
-from chart.test_streams import documents
+from chart.connect import documents
 from support import basic_auth
 from support.chart import WITHOUT_TLS
 from support.grid import Grid

@@ -7,21 +7,15 @@ import subprocess
 
 import pytest
 
+from chart.connect import documents
 from support.basic_auth import EXTENSION
-from support.chart import EVERYTHING, OPEN, WITHOUT_TLS, Refused, render
+from support.chart import EVERYTHING, OPEN, WITHOUT_TLS, Refused
 from support.manifests import pod_spec
 from support.tools import ROOT
 
 pytestmark = pytest.mark.usefixtures("helm")
 
-CONNECT = {"enabled": True, "image": {"repository": "apache/kafka", "tag": "4.0.0"}}
 CLIENTS = ["", "producer.", "consumer.", "admin."]
-
-
-def documents(connect=None, **values):
-    values = {"tls": {"mode": "secrets"}, "extension": {"kafka": {"enabled": True}}} | values
-    rendered = render(values=values | {"connect": CONNECT | (connect or {})})
-    return {(document["kind"], document["metadata"]["name"]): document for document in rendered}
 
 
 def parse(text):
