@@ -35,6 +35,8 @@ struct InFlight<R> {
     senders: Vec<R>,
     /// Somebody has called, and not only attached.
     was_called: bool,
+    /// Its agent has sent it to itself, and was deleted afterwards.
+    is_obsolete: bool,
     acceptance: Acceptance,
     /// The error for callers while the message's turn is stuck.
     stuck: Option<Box<GridError>>,
@@ -107,6 +109,7 @@ impl<R> Callers<R> {
             callers,
             senders,
             was_called: false,
+            is_obsolete: false,
             acceptance,
             stuck: None,
             operators: Vec::new(),
@@ -285,6 +288,14 @@ impl<R> Callers<R> {
         if let Some(message) = self.messages.get_mut(&id) {
             message.operators.push(ticket);
         }
+    }
+
+    pub fn set_obsolete(&mut self, id: MessageId) {
+        self.messages.entry(id).and_modify(|message| message.is_obsolete = true);
+    }
+
+    pub fn is_obsolete(&self, id: MessageId) -> bool {
+        self.messages.get(&id).is_some_and(|message| message.is_obsolete)
     }
 
     /// Returns `true` if an operator's command to end the message is in progress.

@@ -235,9 +235,10 @@ pub enum ReadRows {
         completion: MessageId,
         key: StepKey,
     },
-    /// The messages that a deleted agent has sent to itself.
+    /// One page of the messages that a deleted agent has sent to itself, from a number in its inbox on.
     OwnSends {
         agent: AgentRef,
+        from: u64,
     },
     Housekeeping(ForgetIds),
     /// Finds the types with finished messages beyond their `limits`, or beyond the default ones.

@@ -413,6 +413,7 @@ pub enum RowsRead {
     OwnSends {
         agent: AgentRef,
         sends: Vec<AcceptedSend>,
+        next: Option<u64>,
     },
     Housekeeping {
         has_expired_ids: bool,

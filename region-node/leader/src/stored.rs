@@ -15,8 +15,8 @@ use afdg_types::{
 };
 use std::collections::BTreeMap;
 
-/// Waiting sends that are checked when their receiver is deleted.
-const OWN_SENDS_MAX: usize = 10_000;
+/// Waiting sends of a deleted agent that one read checks.
+const OWN_SENDS_AT_ONCE: usize = 256;
 
 impl ReadRows {
     /// Returns the approximate number of rows to read.
@@ -85,10 +85,10 @@ impl ReadRows {
             Self::Promise { completion, key } => {
                 RowsRead::Promise { completion, state: steps::get(rows, &key)?.map(|step| step.state) }
             }
-            Self::OwnSends { agent } => {
-                let mut sends = inbox::of_agent(rows, &agent, OWN_SENDS_MAX)?;
+            Self::OwnSends { agent, from } => {
+                let (mut sends, next) = inbox::page_of_agent(rows, &agent, from, OWN_SENDS_AT_ONCE)?;
                 sends.retain(|send| send.sender.as_ref() == Some(&agent));
-                RowsRead::OwnSends { agent, sends }
+                RowsRead::OwnSends { agent, sends, next }
             }
             Self::Partitions(review) => RowsRead::Partitions(review.read(rows)?),
             Self::Finished { now_ms, limits } => RowsRead::Finished(finished_beyond(rows, now_ms, &limits)?),

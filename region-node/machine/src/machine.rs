@@ -55,6 +55,15 @@ pub enum Outcome {
     },
 }
 
+/// What precedes an operation in its entry.
+#[derive(Clone, Copy)]
+struct InEntry {
+    /// It is the first operation of a leadership.
+    is_first: bool,
+    /// The first number that the last operation with a turn's effects could assign.
+    turn_from: u64,
+}
+
 impl RegionMachine {
     /// Creates a machine that refuses entries of later format versions, as an earlier program would.
     pub fn with_format_version(version: u32) -> Self {
@@ -134,9 +143,13 @@ impl RegionMachine {
         self.fence = Fence { term, sequence: command.sequence };
         fence::put(rows, self.fence)?;
         let (mut outcomes, mut events) = (Vec::with_capacity(command.ops.len()), EventBatches::default());
+        let mut place = InEntry { is_first: Fence::begins(command.sequence), turn_from: self.numbers.next() };
         for op in &command.ops {
-            let is_first = outcomes.is_empty() && Fence::begins(command.sequence);
-            let outcome = self.apply_with_indexes(op, is_first, rows)?;
+            if op.effects().next().is_some() {
+                place.turn_from = self.numbers.next();
+            }
+            let outcome = self.apply_with_indexes(op, place, rows)?;
+            place.is_first = false;
             for turn in op.effects().filter(|_| outcome.commits_events()) {
                 events.add(turn.agent, turn.publications);
                 let is_marked_type = self.marked_types.contains(turn.agent.agent_type());
@@ -153,24 +166,25 @@ impl RegionMachine {
     fn apply_with_indexes(
         &mut self,
         op: &Op,
-        is_first: bool,
+        place: InEntry,
         rows: &mut dyn RowsMut,
     ) -> Result<OpOutcome, RowsError> {
         let is_omitted = planted(Bug::IndexNotShifted) && matches!(op, Op::Shift(ShiftStep::Fill { .. }));
         let Some(indexes) = self.indexes.clone().filter(|_| !is_omitted) else {
-            return self.apply_op(op, is_first, rows);
+            return self.apply_op(op, place, rows);
         };
         let mut indexed = IndexedRows::new(rows, &indexes);
-        let outcome = self.apply_op(op, is_first, &mut indexed)?;
+        let outcome = self.apply_op(op, place, &mut indexed)?;
         indexed.finish()?;
         Ok(outcome)
     }
 
-    fn apply_op(&mut self, op: &Op, is_first: bool, rows: &mut dyn RowsMut) -> Result<OpOutcome, RowsError> {
+    fn apply_op(&mut self, op: &Op, place: InEntry, rows: &mut dyn RowsMut) -> Result<OpOutcome, RowsError> {
         if self.slots.as_ref().is_some_and(|slots| !op.is_within(slots)) && !planted(Bug::TurnAfterSeal) {
             return Ok(OpOutcome::NotOwned);
         }
-        let (term, has_refusals) = (self.fence.term, self.has_refusals);
+        let (term, has_refusals, InEntry { is_first, turn_from }) =
+            (self.fence.term, self.has_refusals, place);
         let numbers = &mut self.numbers;
         let outcome = match op {
             Op::CommitTurn(op) => {
@@ -204,7 +218,7 @@ impl RegionMachine {
             Op::KeepResult(op) => op.apply(term, has_refusals, rows)?,
             Op::RecordFinished(op) => op.apply(term, has_refusals, rows)?,
             Op::ForgetFinished(op) => op.apply(self.slots.as_ref(), rows)?,
-            Op::EraseAgent(op) => op.apply(term, has_refusals, numbers, rows)?,
+            Op::EraseAgent(op) => op.apply(term, has_refusals, turn_from, numbers, rows)?,
             Op::PurgeReplies(op) => op.apply(self.slots.as_ref(), rows)?,
             Op::NoteCompletion(op) => op.apply(rows)?,
             Op::MarkIdle(op) => op.apply(self.slots.as_ref(), rows)?,

@@ -199,7 +199,7 @@ impl<R> Leadership<R> {
             ) => {
                 self.effects.push(Effect::OperatorDone { ticket, is_done: true });
             }
-            (Then::AgentErased, OpOutcome::Erased { agent }) => self.history.forget(&agent),
+            (Then::AgentErased, OpOutcome::Erased { agent }) => self.erased(agent),
             (Then::Purged { ticket }, OpOutcome::Done { more }) => {
                 self.effects.push(Effect::OperatorDone { ticket, is_done: !more });
             }

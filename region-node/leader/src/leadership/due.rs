@@ -232,7 +232,9 @@ impl<R> Leadership<R> {
         {
             return;
         }
-        if !self.has_room_for_schedule(&agent, is_to_itself) {
+        // During a deletion, the message would count as an earlier one.
+        let is_deleting = is_to_itself && self.deleting.contains_key(&agent);
+        if is_deleting || !self.has_room_for_schedule(&agent, is_to_itself) {
             let pause_ms = if is_to_itself { AGENT_FULL_MS } else { OUTBOX_FULL_MS };
             return self.schedules.postpone(agent, name, now_ms + pause_ms);
         }

@@ -147,6 +147,7 @@ impl<R> Leadership<R> {
     /// Returns `true` if the message is in flight now.
     fn admit_new(&mut self, arrival: Box<Arrival<R>>, kind: MessageKind, is_previous_known: bool) -> bool {
         let checked = self.admission.check_new(self.now, &arrival, is_previous_known);
+        let checked = checked.and_then(|()| self.check_not_deleting(&arrival));
         let checked = checked.and_then(|()| self.check_share_of_queues(&arrival, kind));
         let checked = checked.and_then(|()| self.check_joining(&arrival, kind));
         let admitted = match checked.and_then(|()| self.check_append(&arrival)) {

@@ -141,6 +141,8 @@ pub struct Leadership<R> {
     resumed: pauses::ResumedAgents,
     housekeeping: requests::Housekeeping,
     finished: finished::InFlight,
+    /// For each agent, the number of its deletions whose sends to itself are not all found yet.
+    deleting: BTreeMap<AgentRef, u32>,
     copy: definitions::DefinitionsCopy,
 }
 
@@ -217,6 +219,7 @@ impl<R> Leadership<R> {
             resumed: BTreeMap::new(),
             housekeeping: requests::Housekeeping::default(),
             finished: finished::InFlight::default(),
+            deleting: BTreeMap::new(),
             copy: definitions::DefinitionsCopy::new(backlog.definitions_revision),
         };
         this.offers = Offers::new(this.random.next_u128());
@@ -398,12 +401,7 @@ impl<R> Leadership<R> {
                 self.start_next(&agent);
             }
             RowsRead::Promise { completion, state } => self.promise_read(completion, state),
-            RowsRead::OwnSends { agent, sends } => {
-                for send in sends {
-                    self.cancel_send(agent.clone(), send.message_id, None, Some(send));
-                }
-                self.start_next(&agent);
-            }
+            RowsRead::OwnSends { agent, sends, next } => self.own_sends_read(agent, sends, next),
             RowsRead::Finished(due) => self.finished_reviewed(due),
             RowsRead::Partitions(results) => self.partitions_reviewed(results),
             RowsRead::Housekeeping { has_expired_ids, has_garbage, needs_upkeep } => {

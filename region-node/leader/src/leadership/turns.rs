@@ -11,7 +11,7 @@ use super::{
 use crate::{
     agents::{Ended, Membership, Readiness, RunningTurn},
     callers::Acceptance,
-    effect::{Effect, ReadRows, Role, StartTurn},
+    effect::{Effect, Role, StartTurn},
     entries::Then,
     input::{CallSummary, RunFailure, TurnEnd, TurnNotes},
     lane::LaneKey,
@@ -101,6 +101,11 @@ impl<R> Leadership<R> {
                 continue;
             };
             if self.suspensions.is_deleted(message.id) {
+                self.commit_refusal(agent, &message, cancelled());
+                continue;
+            }
+            if self.is_obsolete(agent, &message) {
+                self.unblock(agent, message.sender(), message.id);
                 self.commit_refusal(agent, &message, cancelled());
                 continue;
             }
@@ -480,7 +485,6 @@ impl<R> Leadership<R> {
             for id in self.agents.own_sends(agent) {
                 self.cancel_send(agent.clone(), id, None, None);
             }
-            self.effects.push(Effect::ReadRows(ReadRows::OwnSends { agent: agent.clone() }));
         }
     }
 

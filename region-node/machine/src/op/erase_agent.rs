@@ -4,11 +4,13 @@ use super::OpOutcome;
 use crate::table::{
     dead_letters::{self, Side},
     deletions::{self, Deletion},
-    finished,
+    finished, inbox,
     numbers::Numbers,
-    refusals, steps,
+    outbox, refusals,
+    replies::{self, Reply, TurnReply},
+    steps,
 };
-use afdg_types::{AgentRef, RowsError, RowsMut};
+use afdg_types::{AgentRef, Reason, RowsError, RowsMut, Slot};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of finished workflows that the operation deletes itself.
@@ -23,10 +25,12 @@ pub struct EraseAgent {
 }
 
 impl EraseAgent {
+    /// The sends of the deleting turn have numbers from `turn_from` on.
     pub(crate) fn apply(
         &self,
         term: u64,
         has_refusals: bool,
+        turn_from: u64,
         numbers: &mut Numbers,
         rows: &mut dyn RowsMut,
     ) -> Result<OpOutcome, RowsError> {
@@ -36,7 +40,35 @@ impl EraseAgent {
         deletions::put(rows, numbers, &self.agent, &self.deletion, self.expires_at_s)?;
         finished::delete_of_agent(rows, &self.agent, FINISHED_MAX)?;
         self.erase_dead_letters(rows)?;
+        self.cancel_undelivered(turn_from, numbers.of_reply(), rows)?;
         Ok(OpOutcome::Erased { agent: self.agent.clone() })
+    }
+
+    /// Records replies to the agent's earlier sends to itself that are still on their way, so that they arrive as repeats.
+    /// The leader ends those in the inbox.
+    fn cancel_undelivered(
+        &self,
+        turn_from: u64,
+        number: u64,
+        rows: &mut dyn RowsMut,
+    ) -> Result<(), RowsError> {
+        let (agent, mut from) = (&self.agent, 0);
+        while let Some((found, send)) = outbox::first_within(rows, agent, from..turn_from)? {
+            from = found + 1;
+            let id = send.message_id;
+            if send.to == *agent && inbox::place(rows, id)?.is_none() && replies::get(rows, id)?.is_none() {
+                let message = "the message was cancelled when its agent was deleted".to_owned();
+                let reply = Reply {
+                    slot: Slot::of(agent),
+                    digest: replies::digest(agent, &send.method, &send.request),
+                    expires_at_s: self.expires_at_s,
+                    reply: TurnReply::Failed { reason: Reason::MessageCancelled, message },
+                    number,
+                };
+                replies::put(rows, id, reply)?;
+            }
+        }
+        Ok(())
     }
 
     /// The letters stay, so that no send ends unnoticed. Those that the agent has sent belong to their receivers.

@@ -146,9 +146,21 @@ pub(crate) fn delete(rows: &mut dyn RowsMut, place: &Place, id: MessageId) {
 
 /// Returns the first sends to `agent` in the inbox, at most `limit`.
 pub fn of_agent(rows: &dyn Rows, agent: &AgentRef, limit: usize) -> Result<Vec<AcceptedSend>, RowsError> {
-    let (from, to) = (put_numbered(INBOX, agent, 0), put_numbered(INBOX, agent, u64::MAX));
+    Ok(page_of_agent(rows, agent, 0, limit)?.0)
+}
+
+/// Like [`of_agent`], from the number `from` on. Also returns the number at which a full page ends.
+pub fn page_of_agent(
+    rows: &dyn Rows,
+    agent: &AgentRef,
+    from: u64,
+    limit: usize,
+) -> Result<(Vec<AcceptedSend>, Option<u64>), RowsError> {
+    let [from, to] = [from, u64::MAX].map(|number| put_numbered(INBOX, agent, number));
     let found = rows.scan(&from, Some(&to), limit)?;
-    found.iter().map(|(_, value)| decode(value)).collect()
+    let last = found.last().filter(|_| found.len() == limit).map(|(key, _)| take_numbered("inbox", key));
+    let sends = found.iter().map(|(_, value)| decode(value)).collect::<Result<_, _>>()?;
+    Ok((sends, last.transpose()?.map(|(_, number)| number + 1)))
 }
 
 /// Visits all sends in the inbox, for a new leader. They are grouped by receiver and ordered by number.

@@ -7,6 +7,7 @@ use super::{OUTBOX, decode_with_origin, encode_with_origin, put_numbered, take_n
 use afdg_types::{AgentRef, MessageId, Origin, Rows, RowsError, RowsMut};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OutgoingSend {
@@ -31,6 +32,17 @@ pub fn get_with_origin(
 ) -> Result<Option<(OutgoingSend, Origin)>, RowsError> {
     let value = rows.get(&put_numbered(OUTBOX, sender, number))?;
     value.map(|value| decode_with_origin("outgoing send", &value)).transpose()
+}
+
+/// Returns an agent's first send with one of these numbers, and its number.
+pub(crate) fn first_within(
+    rows: &dyn Rows,
+    sender: &AgentRef,
+    numbers: Range<u64>,
+) -> Result<Option<(u64, OutgoingSend)>, RowsError> {
+    let [from, to] = [numbers.start, numbers.end].map(|number| put_numbered(OUTBOX, sender, number));
+    let Some((key, value)) = rows.scan(&from, Some(&to), 1)?.pop() else { return Ok(None) };
+    Ok(Some((take_numbered("outbox", &key)?.1, decode_with_origin("outgoing send", &value)?.0)))
 }
 
 pub(crate) fn put(
