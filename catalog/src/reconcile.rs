@@ -235,7 +235,10 @@ fn next_command(
         return next_placement(state, view, now, bootstrap, at_ms);
     }
     let creating = state.regions.iter().filter(|(_, region)| region.phase == RegionPhase::Creating);
-    let formed = creating.map(|(id, _)| *id).find(|id| view.leader_of(*id).is_some());
+    // Until an entry is committed, the leader's disk may be the only one that knows the group.
+    let formed = creating
+        .map(|(id, _)| *id)
+        .find(|id| view.leader_of(*id).is_some_and(|(_, report, _)| report.applied_index > 0));
     if let Some(region) = formed {
         return Some(Command::RegionReady(RegionReady { region, at_ms }));
     }

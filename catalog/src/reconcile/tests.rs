@@ -122,6 +122,10 @@ fn a_cluster_comes_up_step_by_step() {
     assert!(catalog.go(10).is_empty());
     catalog.register("b");
     assert_eq!(catalog.go(20), ["place"]);
+    catalog.hear(1, 25, &[1]);
+    let reports = &mut catalog.view.nodes.get_mut(&NodeId(1)).unwrap().replicas;
+    reports.values_mut().for_each(|report| report.applied_index = 0);
+    assert!(catalog.go(25).is_empty(), "the leader has committed nothing");
     catalog.hear(1, 30, &[1]);
     assert_eq!(catalog.go(30), ["ready 1"]);
     catalog.hear(2, 40, &[2]);

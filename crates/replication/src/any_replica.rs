@@ -212,6 +212,11 @@ impl AnyReplica {
         async move { self.raft.is_initialized().await.unwrap_or(false) }.boxed()
     }
 
+    /// Notes that the group has never had other members. So the replica may stand for election without having followed a leader.
+    pub fn note_new_group(&self) {
+        self.is_complete.store(true, Ordering::Relaxed);
+    }
+
     fn allow_elections(&self) {
         self.is_complete.store(true, Ordering::Relaxed);
         self.raft.runtime_config().elect(true);

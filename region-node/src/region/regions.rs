@@ -475,11 +475,12 @@ impl MembershipChanges {
 /// one does it too, both write the same first entry.
 async fn form(regions: &Regions, node_context: &NodeContext, routes: &Routes, route: &RouteRegion) {
     let is_live = |id: &&NodeId| routes.nodes.get(id).is_some_and(|node| node.live);
-    if !route.creating || route.replicas.iter().find(is_live) != Some(&node_context.node) {
-        return;
-    }
-    let Some(handle) = regions.get(route.id) else { return };
+    let Some(handle) = regions.get(route.id).filter(|_| route.creating) else { return };
     if handle.replica.is_initialized().await {
+        // The first leader may have been lost while it sent its first entries.
+        return handle.replica.note_new_group();
+    }
+    if route.replicas.iter().find(is_live) != Some(&node_context.node) {
         return;
     }
     let members = route.replicas.iter().map(|node| node.0).collect();
