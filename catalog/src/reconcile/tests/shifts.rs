@@ -61,7 +61,7 @@ impl Catalog {
         };
         let reports = &mut self.view.nodes.get_mut(&NodeId(node)).unwrap().replicas;
         let report = reports.entry(RegionId(region)).or_default();
-        (report.leads, report.ownership) = (true, Some(Arc::new(ownership)));
+        (report.leads, report.applied_index, report.ownership) = (true, 1, Some(Arc::new(ownership)));
         report
     }
 }
