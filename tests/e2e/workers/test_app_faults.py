@@ -58,7 +58,11 @@ def test_deployments_and_rollbacks_under_load_fail_no_call_and_leave_nothing(
     with grid:
         app.deploy()
         callers, oldest = Callers(app), app.begin_checkout("oldest")
-        terms = [(region["leader_name"], region["term"]) for region in grid.answer("region", "list")]
+        # After a slow start, a leader may still have to hand over to the preferred one.
+        regions = grid.answer(
+            "region", "list", until=lambda found: all(one["leader"] == one["replicas"][0] for one in found)
+        )
+        terms = [(region["leader_name"], region["term"]) for region in regions]
         editions, current, waiting = {1: 1}, 1, []
         with callers.load.running():
             for step in range(2, 102 if full else 14):
