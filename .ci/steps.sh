@@ -12,11 +12,11 @@ debug=$CARGO_TARGET_DIR/debug release=$CARGO_TARGET_DIR/release sim=$CARGO_TARGE
 # shellcheck source=.ci/tools.sh
 source .ci/tools.sh
 
-# Builds the programs that tests/e2e and the stress tools run. After `cargo test`, there is nothing to do. Runs cargo
-# once at most, because a build in the background would block it.
+# Builds the programs that tests/e2e and the stress tools run, and the simulators. Runs cargo once at most, because a
+# step in the background would otherwise hold cargo's lock.
 build_debug() {
   [ -e "$work/built" ] || cargo build --quiet --locked -p afdg-test-features -p afdg-cli -p afdg-tests \
-    -p afdg-example-manual --bins
+    -p afdg-example-manual -p afdg-sim -p afdg-region-sim --bins
   touch "$work/built"
 }
 
@@ -137,7 +137,27 @@ step_sdk_types() {
   "$modules/.bin/tsc" --project "$copy"
 }
 
-step change demo 420 "the README's first command"
+# In one run of cargo, which keeps all cores busy. The next steps compile nothing.
+step change build 1100 "all programs and tests"
+step_build() {
+  cargo build --workspace --locked --bins --tests
+  build_debug
+}
+
+# With the development build: for so few seeds, optimizing costs more than it saves. It uses the time in which the
+# tests of grids wait.
+background_step change simulation 600 "50 new seeds; determinism; orders of shifts"
+step_simulation() {
+  build_debug
+  "$debug/afdg-region-sim" --events 1000000 --seed "$seed"
+  "$debug/afdg-sim" --seeds 46 --first "$seed"
+  "$debug/afdg-sim" --seeds 4 --first $((seed + 46)) --twice
+  "$debug/afdg-stress" shifts
+  "$debug/afdg-stress" shifts --fallbacks 1
+  "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
+}
+
+step change demo 30 "the README's first command"
 step_demo() {
   cargo run --locked -- demo
 }
@@ -150,30 +170,16 @@ step_interfaces() {
   AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]}"
 }
 
-step change test 1500 "the README's test command; none is skipped"
+step change test 800 "the README's test command; none is skipped"
 step_test() {
   cargo test --workspace --locked --no-fail-fast | tee "$cache/test.log"
   python3 .ci/check_tests.py "$cache/test.log"
-  build_debug
 }
 
 step change old-projects 150 "the Rust sources of each release, unchanged"
 step_old_projects() {
   build_debug
   AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project tests/e2e/compatibility/test_sources.py
-}
-
-# With the development build: for so few seeds, optimizing costs more than it saves.
-background_step change simulation 600 "50 new seeds; determinism; orders of shifts"
-step_simulation() {
-  build_debug
-  cargo build --locked -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
-  "$debug/afdg-region-sim" --events 1000000 --seed "$seed"
-  "$debug/afdg-sim" --seeds 46 --first "$seed"
-  "$debug/afdg-sim" --seeds 4 --first $((seed + 46)) --twice
-  "$debug/afdg-stress" shifts
-  "$debug/afdg-stress" shifts --fallbacks 1
-  "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
 }
 
 step change e2e 1200 "stock clients, chart, data of each release"
@@ -300,7 +306,7 @@ optimized_part() {
   AFDG_PROGRAM=$release/afdg e2e_part "$@"
 }
 
-step release release-e2e 480 "checks that need speed"
+step release release-e2e 900 "checks that need speed"
 step_release_e2e() {
   # Only the development build has fail points.
   build_debug
