@@ -6,6 +6,7 @@ import time
 
 from kafka_port.grid import leader_of, running_grid
 from kafka_port.topics import create_topic, describe_partitions, produce_all, read_all
+from support import forms
 from support.grid import REASON
 
 RECORD_BYTES = 10_000
@@ -18,6 +19,7 @@ def value(number):
     return number.to_bytes(8, "big") + NOISE[start : start + RECORD_BYTES - 8]
 
 
+@forms.short_in_release
 def test_a_node_that_was_down_while_a_topic_grew_catches_up_and_leads(afdg, full):
     with running_grid(afdg, full) as grid:
         size = 5 * 10**9 if full else 100 * 10**6

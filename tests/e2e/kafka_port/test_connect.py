@@ -13,7 +13,7 @@ from connect_cases.workers import Workers
 from kafka_port.connect_table import Table
 from kafka_port.grid import leader_of, running_grid
 from kafka_port.topics import describe_partitions
-from support import tools
+from support import forms, tools
 
 FILE_CONNECTORS = ["file-source", "file-sink"]
 SINK_GROUP = "connect-file-sink"
@@ -31,6 +31,7 @@ def servers(full):
 
 
 @pytest.mark.usefixtures("servers")
+@forms.short_in_release
 def test_connect_copies_a_file_and_follows_databases_while_processes_are_killed(afdg, full):
     with running_grid(afdg, full) as grid:
         with Supervisor(grid.folder) as supervisor:

@@ -9,9 +9,11 @@ from kafka_port.clients import finish, start_client
 from kafka_port.grid import is_ready, leader_of, running_grid, wait_until_healthy
 from kafka_port.group import FINISH_SECONDS_MAX, Group
 from kafka_port.topics import create_topic
+from support import forms
 from support.kafka_wire import Connection
 
 
+@forms.short_in_release
 def test_two_groups_count_each_value_once_while_leaders_are_killed(afdg, full):
     with running_grid(afdg, full) as grid:
         rate, minimum, rounds = (6_000, 1_000_000, 5) if full else (300, 3_000, 1)

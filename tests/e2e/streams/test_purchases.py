@@ -10,6 +10,7 @@ from streams.faults import Faults
 from streams.grid import CUSTOMER, SPENDING, import_agent, publish, running_grid, subscription
 from streams.publisher import Publisher
 from streams.totals import check_ledger
+from support import forms
 from support.agents import last_items
 from support.grid import REASON, SERVERS, Grid
 from support.ledger import Ledger, Purchase
@@ -22,6 +23,7 @@ RESTORED_SERVERS, RESTORED_REGIONS = [*SERVERS, "node-4"], 5
 
 
 @pytest.mark.usefixtures("duckdb")
+@forms.short_in_release
 def test_the_totals_are_exact_after_faults_a_rebuild_and_a_restore(afdg: Path, full: bool) -> None:
     ledger = Ledger.load(afdg, full)
     with running_grid(afdg) as grid:

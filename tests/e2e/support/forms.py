@@ -12,6 +12,10 @@ SHORT = pytest.param(False, id="short")
 FULL = pytest.param(True, id="full", marks=LONG)
 
 only_full = pytest.mark.parametrize("full", [FULL], indirect=True)
+# For a test whose short form would add too much to the default tests, which run a development build.
+short_in_release = pytest.mark.parametrize(
+    "full", [pytest.param(False, id="short", marks=pytest.mark.release), FULL], indirect=True
+)
 
 
 def long(test: Callable[..., None]) -> Callable[..., None]:

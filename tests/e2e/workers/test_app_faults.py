@@ -12,6 +12,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from support import forms
 from support.grid import NODES, SPARE_NODE
 from workers.apps import CART, App, cached, create_grid, stored_bytes
 from workers.client import Load
@@ -50,6 +51,7 @@ def change(app: App, edition: int) -> None:
     (app.folder / "padding").write_bytes(random.randbytes(PADDING_BYTES))
 
 
+@forms.short_in_release
 def test_deployments_and_rollbacks_under_load_fail_no_call_and_leave_nothing(
     afdg: Path, scratch: Path, full: bool
 ) -> None:
@@ -122,6 +124,7 @@ def counting_proxy(target: str, passed: int, reached: threading.Event) -> Iterat
         yield f"{host}:{listener.getsockname()[1]}"
 
 
+@pytest.mark.release
 def test_a_command_that_is_killed_at_any_step_leaves_the_old_release_or_the_new(
     afdg: Path, scratch: Path
 ) -> None:

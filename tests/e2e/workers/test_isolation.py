@@ -4,6 +4,7 @@ import json
 from http import HTTPStatus
 from pathlib import Path
 
+from support import forms
 from support.grid import NODES, REASON
 from support.servers import QuietHandler, serve
 from workers import pitfalls, supervision
@@ -20,6 +21,7 @@ EXITS = 'afdg_worker_ends_total{cause="exit"'
 SAMPLE = {"weight": 3.0, "reading": 10.0}
 
 
+@forms.short_in_release
 def test_bad_handlers_harm_no_other_call(afdg: Path, full: bool, scratch: Path) -> None:
     project = Project(afdg, scratch / "project", *FILES)
     flags = [] if full else [f"--worker-hang-ms={SMALL_HANG_MS}", f"--worker-memory-mib={SMALL_MEMORY_MIB}"]

@@ -5,8 +5,6 @@ import os
 from pathlib import Path
 from unittest import mock
 
-import pytest
-
 from support import forms
 from support.agents import last_items
 from support.grid import REASON, SPARE_NODE, Grid
@@ -24,10 +22,7 @@ IMPORTED = {"count": 1, "cents": 2**40}
 KEYED = {"afdg-idempotency-key": "before-the-backup"}
 
 
-# With a debug build, the short form would add too much to the default tests.
-@pytest.mark.parametrize(
-    "full", [pytest.param(False, id="short", marks=pytest.mark.release), forms.FULL], indirect=True
-)
+@forms.short_in_release
 def test_agents_work_with_imports_shifts_moves_backups_and_rules(
     afdg: Path, full: bool, scratch: Path
 ) -> None:

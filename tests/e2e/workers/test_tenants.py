@@ -170,6 +170,7 @@ def check_recreated_list(tenants: PublicGrid) -> None:
     assert reason_of(resumed) == (400, "CURSOR_OUT_OF_RANGE")
 
 
+@pytest.mark.release
 def test_one_identity_fills_its_shares_and_another_goes_on(tenants: PublicGrid) -> None:
     tenants.add_rules(
         ["jwt:*", "call", f"{TENANT}/shared"], ["jwt:slow", "call", f"{TENANT}/org", "--per-second=2"]

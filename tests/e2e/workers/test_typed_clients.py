@@ -17,7 +17,7 @@ LEEWAY_SECONDS = 60
 EXPIRY_SECONDS = 5
 
 
-@pytest.mark.parametrize("language", LANGUAGES)
+@pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.release)])
 def test_a_typed_client_outlasts_its_token_and_its_extension(
     afdg: Path, python_sdk: Path, scratch: Path, language: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
