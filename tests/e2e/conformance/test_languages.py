@@ -46,6 +46,7 @@ def test_turns_of_workers_keep_their_order_and_survive_the_worker(grid, subtests
                     run[language].result()
 
 
+@pytest.mark.release
 def test_each_type_moves_through_all_languages_with_its_data(grid):
     with grid:
         moving.store(grid)

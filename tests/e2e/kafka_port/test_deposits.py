@@ -6,10 +6,12 @@ import json
 from kafka_port.agents import call_all, decode_numbers
 from kafka_port.grid import running_grid, wait_until_healthy
 from kafka_port.topics import create_topic, read_all
+from support import forms
 
 ACCOUNTS = 100
 
 
+@forms.short_in_release
 def test_events_add_up_to_the_balances_although_all_servers_are_killed(afdg, full):
     with running_grid(afdg, full) as grid:
         calls, kills = (100_000, 4) if full else (3_000, 1)

@@ -89,6 +89,7 @@ def test_brokers_agree(afdg, full):
         wait_for_agreement(grid, first, second, third)
 
 
+@forms.short_in_release
 def test_a_group_loses_each_extension_in_turn_and_misses_nothing(afdg, full):
     with running_grid(afdg, full) as grid:
         create_topic(grid, "shared", "--partitions=6")

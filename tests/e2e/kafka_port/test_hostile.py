@@ -8,6 +8,7 @@ from kafka.record.util import calc_crc32c
 
 from kafka_port.grid import memory_mib, running_grid
 from kafka_port.topics import create_topic
+from support import forms
 from support.kafka_wire import CLASSES, Connection, batch, values
 
 HUGE, HUGE_VARINT = b"\x7f\xff\xff\xff", b"\xff\xff\xff\xff\x07"
@@ -37,6 +38,7 @@ FIRST_COUNTS = {
 }
 
 
+@forms.short_in_release
 def test_malformed_frames_are_refused_without_memory_growth(afdg, full):
     with running_grid(afdg, full) as grid:
         create_topic(grid, "attacked", "--partitions=1")

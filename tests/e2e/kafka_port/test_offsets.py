@@ -7,6 +7,7 @@ from kafka import errors
 
 from kafka_port.grid import running_grid, wait_for_metric
 from kafka_port.topics import create_topic
+from support import forms
 from support.grid import REASON
 from support.kafka_wire import Connection, batch
 from support.waiting import SECONDS_MAX
@@ -17,6 +18,7 @@ WIDE_TOPICS, WIDE_PARTITIONS = [f"wide-{number}-{240 * 'x'}" for number in range
 MANY_GROUPS = 10_100
 
 
+@forms.short_in_release
 def test_offsets_are_stored_and_deleted_as_in_kafka(afdg, full):
     """Has its own grid, because it looks for the first refused commits in the metrics and the log."""
     with running_grid(afdg, full) as grid:

@@ -9,7 +9,7 @@ import sys
 from connect_cases.ports import free_port
 
 from kafka_port.agents import call_all
-from support import cdnow
+from support import cdnow, forms
 from support.kafka_wire import Connection
 from support.tools import ROOT
 from support.waiting import wait_for_ready_file
@@ -28,6 +28,7 @@ def load_purchases(full):
         ]
 
 
+@forms.short_in_release
 def test_orders_publish_their_events_and_the_report_adds_them_up(afdg, full, scratch):
     source, purchases = load_purchases(full)
     ready_file = scratch / "ready.json"

@@ -8,6 +8,7 @@ import time
 
 from kafka_port.grid import memory_mib, running_grid
 from kafka_port.topics import create_topic, produce_all, read_all
+from support import forms
 
 RECORD = {"value": 100_000 * "x"}
 BACKLOG_RECORDS = 160
@@ -16,6 +17,7 @@ FETCHES_EACH = 50
 GROWTH_MIB_MAX = 512
 
 
+@forms.short_in_release
 def test_consumers_that_stop_reading_block_nobody_else(afdg, full):
     with running_grid(afdg, full) as grid:
         create_topic(grid, "backlog", "--partitions=1")

@@ -148,6 +148,7 @@ def check_rights(grid):
         assert "no access rule allows you" in error(grid, f"from {table}")
 
 
+@pytest.mark.release
 def test_a_followed_query_is_exact_after_failures(afdg, scratch):
     with Grid(afdg, tls=False) as grid:
         grid.wait_for_newest_format()

@@ -3,6 +3,8 @@
 import json
 import subprocess
 
+import pytest
+
 from connect_cases.stores import Bucket
 from connect_cases.supervisor import Supervisor
 
@@ -12,6 +14,7 @@ from support.grid import Grid
 PARTITIONS, ROUNDS, RECORDS_PER_ROUND = 3, 6, 60
 
 
+@pytest.mark.release
 def test_two_exporters_that_are_killed_write_each_record_once_to_s3(afdg, scratch):
     with Grid(afdg, tls=False) as grid, Supervisor(scratch) as supervisor:
         bucket = Bucket(supervisor, tools.weed(), "archive")

@@ -1,4 +1,4 @@
-"""The values of the fixture `full`. A test's short form is a default test, and its full form a long one."""
+"""The values of the fixture `full`. A short form is usually a default test, and a full form a long one."""
 
 from collections.abc import Callable
 

@@ -43,6 +43,7 @@ def test_each_record_reaches_other_agents_and_topics_once(grid):
 
 
 @pytest.mark.usefixtures("duckdb")
+@pytest.mark.release
 def test_an_interrupted_rebuild_and_kafkas_properties_survive_a_restart_and_a_restore(
     afdg, python_sdk, scratch, monkeypatch
 ):

@@ -38,6 +38,7 @@ def self_signed(folder):
 
 
 @pytest.mark.usefixtures("duckdb")
+@pytest.mark.release
 def test_nodes_follow_a_replaced_registry_over_https(afdg, python_sdk, scratch, monkeypatch):
     def delivered_cents():
         produce(grid, TOPIC, [("ann", VALUE)])

@@ -158,6 +158,7 @@ def test_a_command_that_is_killed_at_any_step_leaves_the_old_release_or_the_new(
         check_nothing_is_left(grid)
 
 
+@pytest.mark.release
 def test_nodes_that_were_down_or_have_an_empty_disk_fetch_the_code(afdg: Path, scratch: Path) -> None:
     grid = create_grid(afdg)
     app = App(grid, scratch / "shop")
@@ -196,6 +197,7 @@ def test_nodes_that_were_down_or_have_an_empty_disk_fetch_the_code(afdg: Path, s
         check_nothing_is_left(grid)
 
 
+@pytest.mark.release
 def test_leaders_leave_a_node_that_cannot_run_the_current_release(afdg: Path, scratch: Path) -> None:
     grid = create_grid(afdg)
     app = App(grid, scratch / "shop")

@@ -219,6 +219,7 @@ def test_a_rule_lets_a_caller_deploy_one_app_and_nothing_else(afdg: Path, scratc
         assert grid.json("audit", "list", admin)[0]["actor"] == "token:ci"
 
 
+@pytest.mark.release
 def test_a_restored_grid_serves_calls_without_a_deployment(afdg: Path, scratch: Path) -> None:
     grid, backups = create_grid(afdg), scratch / "backups"
     app = App(grid, scratch / "shop")

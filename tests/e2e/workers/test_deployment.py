@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from support import forms
 from support.grid import NODES, SPARE_NODE, Grid, Word
 from support.waiting import SECONDS_MAX
 from workers.client import Client, Load
@@ -16,6 +17,7 @@ LANES = 6
 POINTS = 3
 
 
+@forms.short_in_release
 def test_changed_code_is_deployed_without_a_failed_call(afdg: Path, full: bool, scratch: Path) -> None:
     project = Project(afdg, scratch / "project", FILE)
     with create_grid(project) as grid:

@@ -3,6 +3,8 @@
 import time
 from pathlib import Path
 
+import pytest
+
 from support.grid import REASON
 from support.waiting import SECONDS_MAX
 from workers.client import in_parallel
@@ -76,6 +78,7 @@ def test_agents_expire_after_a_failover_and_not_while_they_are_paused(writers: W
     paused.until_expired()
 
 
+@pytest.mark.release
 def test_a_shorter_time_waits_until_all_replicas_have_its_version(afdg: Path, scratch: Path) -> None:
     writers = Writers(afdg, scratch / "project")
     writers.project.edit("writers.py", {"expire_after=3,": "expire_after=3_600,"})

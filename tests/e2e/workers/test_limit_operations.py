@@ -33,6 +33,7 @@ def test_cancelled_actions_leave_the_queue_and_return_their_permits(writers: Wri
     writers.until_limit_has(running=0, waiting=0)
 
 
+@pytest.mark.release
 def test_a_queue_survives_a_restart_a_split_and_a_restore(writers: Writers, scratch: Path) -> None:
     grid, (holder, *others) = writers.grid, writers.writers(6)
     writers.set_limit("--at-once=1")

@@ -78,6 +78,7 @@ def test_waiting_actions_keep_their_order_when_leaders_and_workers_are_killed(wr
     writers.until_limit_has(running=0, waiting=0)
 
 
+@pytest.mark.release
 def test_the_provider_never_sees_too_many(afdg: Path, scratch: Path) -> None:
     with Writers(afdg, scratch / "project", regions=3).running() as writers:
         grid, model = writers.grid, writers.model

@@ -10,6 +10,7 @@ from pathlib import Path
 import psutil
 from typing import Any
 
+from support import forms
 from support.agents import last_items
 from support.grid import NODES, Grid
 from support.ledger import Ledger, Purchase, Totals, assert_equal, by_customer, totals_of
@@ -31,6 +32,7 @@ SMALL_PURCHASES = 450
 REPEATED = "afdg_worker_repeated_turns_total"
 
 
+@forms.short_in_release
 def test_purchases_give_exact_totals_while_workers_and_leaders_are_killed(
     afdg: Path, full: bool, scratch: Path
 ) -> None:

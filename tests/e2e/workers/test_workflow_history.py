@@ -45,6 +45,7 @@ def pay_too_late(flows: Flows, agent: Agent) -> None:
         flows.grid.fails("complete", promise, '"late"', saying="NOT_FOUND")
 
 
+@pytest.mark.release
 def test_bookings_are_explained_after_a_restart_a_split_and_a_restore(flows: Flows, scratch: Path) -> None:
     grid, paid, expired = flows.grid, flows.agents(), flows.agents()
     in_parallel(lambda agent: pay_after_failures(flows, agent), paid)

@@ -174,6 +174,7 @@ def test_sleeps_that_have_ended_keep_their_order_under_the_next_leader(flows: Fl
     assert [result.result(SECONDS_MAX) for result in results] == ["1 2 3 action"] * len(agents)
 
 
+@pytest.mark.release
 def test_loops_polls_and_signals_survive_faults_on_their_way(flows: Flows) -> None:
     rounds, stops = 300, ["round-100", "round-200", "round-300"]
     loops, polls, receivers = (

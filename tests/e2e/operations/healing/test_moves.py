@@ -46,6 +46,7 @@ def has_replicas(grid: Grid, names: set[str]) -> bool:
     return bool(grid.run("status") and set(region(grid, 1)["replica_names"]) == names)
 
 
+@pytest.mark.release
 def test_an_operator_cancels_a_move_and_a_split(afdg: Path) -> None:
     with with_short_logs(Grid(afdg, spare=["node-4"], tls=False, regions=1)) as grid:
         grid.wait_for_newest_format()

@@ -50,6 +50,7 @@ def test_each_slot_has_one_region_after_a_recovery_from_replicas_that_missed_shi
         assert homes(grid) == before
 
 
+@pytest.mark.release
 def test_copies_from_before_a_merge_and_a_split_keep_all_agents(afdg: Path) -> None:
     """All nodes start from copies that are older than a merge and a split. No command is needed.
 
@@ -73,6 +74,7 @@ def test_copies_from_before_a_merge_and_a_split_keep_all_agents(afdg: Path) -> N
             check_counters(grid, dict.fromkeys(COUNTERS, count))
 
 
+@pytest.mark.release
 def test_slots_without_a_copy_begin_empty_only_on_request(afdg: Path) -> None:
     """The only replica of a merge's target falls back after the source is deleted."""
     with create_grid(afdg, replicas=1) as grid:

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from operations.repairs.copies import check_counters, prepare, start_from_copies, take_copies
 from operations.repairs.grid import COUNTERS, add_to_counters, create_grid, is_live
 from support.grid import REASON, Grid
@@ -35,6 +37,7 @@ def lose_a_move(grid: Grid) -> tuple[str, str, str]:
     return region, source, target
 
 
+@pytest.mark.release
 def test_a_replica_that_has_moved_away_is_kept_and_used_if_it_is_the_last_copy(afdg: Path) -> None:
     """The catalog lets the empty replica continue, before the node with the data starts."""
     with create_grid(afdg, replicas=1) as grid:
