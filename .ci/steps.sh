@@ -137,7 +137,7 @@ step_sdk_types() {
   "$modules/.bin/tsc" --project "$copy"
 }
 
-# In one run of cargo, which keeps all cores busy. The next steps compile nothing.
+# In one run of cargo, which keeps all cores busy. The commands of the README then reuse this build.
 step change build 1100 "all programs and tests"
 step_build() {
   cargo build --workspace --locked --bins --tests
