@@ -45,13 +45,15 @@ class Collector:
         """Like `run`, for a command that needs no grid."""
         return self._repeat(arguments, functools.partial(execute, self.grid.afdg), until)
 
-    def run_until_accepted(self, *arguments: str) -> None:
-        """Like `run`, but also repeats the command while it fails."""
+    def run_until_accepted(self, *arguments: str, each_after: tuple[str, ...] = ()) -> None:
+        """Like `run`, but also repeats the command while it fails. `each_after` precedes every attempt."""
 
         def start(*command: str) -> Any:
             attempts = []
 
             def succeeds() -> bool:
+                if each_after:
+                    self.run_until_accepted(*each_after)
                 attempts.append(self.grid.execute(*command))
                 return bool(attempts[-1].returncode == 0)
 
@@ -242,9 +244,9 @@ def cluster(c: Collector) -> None:
     for verb in ["split", "merge"]:
         # The catalog refuses a split while a node is suspect.
         c.run_until_accepted("region", verb, str(region["id"]), "--dry-run")
-    c.run("cluster", "set", "moves_max=0", REASON)
-    c.run_until_accepted("region", "split", str(region["id"]), REASON)
-    c.run("region", "cancel", str(region["id"]), REASON)
+    # No setting holds up a requested split, so it may be complete before the next command.
+    split = ("region", "split", str(region["id"]), REASON)
+    c.run_until_accepted("region", "cancel", str(region["id"]), REASON, each_after=split)
     c.run("cluster", "set", "moves_max=2", REASON)
     c.run("cluster", "upgrade", "--dry-run")
     c.run("type", "describe", "bank.v1.Account")
