@@ -28,6 +28,8 @@ class Callers:
     """Each lane adds to its own cart, without retries, and notes the editions that answer."""
 
     def __init__(self, app: App) -> None:
+        # Their replies would otherwise take as much space as a layer.
+        app.grid.output("cluster", "set", "router_ids_kept_s=10", "--reason=test")
         self.client, self.editions = app.client(), [0] * LANES
         self.load = Load(LANES, self._add, pause_seconds=0.01)
 
@@ -49,6 +51,17 @@ def change(app: App, edition: int) -> None:
     """Gives the source a new edition, and data that no compression or reuse can save."""
     app.set_edition(edition)
     (app.folder / "padding").write_bytes(random.randbytes(PADDING_BYTES))
+
+
+def check_only_kept_layers_are_stored(app: App) -> None:
+    """Each kept release must have a padding of its own."""
+
+    def count_paddings() -> int:
+        # The size is that of the last checkpoint, which a purge brings up to date.
+        app.grid.output("cluster", "purge", "--reason=test")
+        return stored_bytes(app.grid) // PADDING_BYTES
+
+    app.grid.wait("the grid has only kept layers", lambda: count_paddings() == len(app.releases()))
 
 
 @forms.short_in_release
@@ -91,7 +104,7 @@ def test_deployments_and_rollbacks_under_load_fail_no_call_and_leave_nothing(
             "the caches have only kept releases",
             lambda: {len(cached(grid, node)) for node in NODES} == {kept},
         )
-        grid.wait("the grid has only their layers", lambda: stored_bytes(grid) < (kept + 1) * PADDING_BYTES)
+        check_only_kept_layers_are_stored(app)
         check_nothing_is_left(grid)
 
 
@@ -152,9 +165,7 @@ def test_a_command_that_is_killed_at_any_step_leaves_the_old_release_or_the_new(
         callers.check_totals()
         # The platform, the opening, three pieces, the activation and the confirmation.
         assert len(outcomes) > 7 and {"deploying", "current"} == set(outcomes), outcomes
-        grid.wait(
-            "the layers of the killed commands are gone", lambda: stored_bytes(grid) < 4 * PADDING_BYTES
-        )
+        check_only_kept_layers_are_stored(app)
         check_nothing_is_left(grid)
 
 
