@@ -15,6 +15,7 @@ use super::{
     grid::keep_ids,
     levels::{self, Bound, Series},
     load::Load,
+    machine::Gauge,
     report, say,
 };
 use crate::{
@@ -56,9 +57,10 @@ pub async fn run(arguments: &Arguments, interpreter: &Path) -> Result<bool> {
     load.add_features(&endpoints[1]).await?;
 
     let (part, mut all) = (Duration::from_secs(60 * arguments.minutes) / PARTS, Vec::<Series>::new());
-    let mut workers = None;
+    let (mut workers, mut speeds) = (None, Vec::new());
     for number in 1..=PARTS {
-        let measured = measure(arguments, &mut grid, &load, part).await?;
+        let (measured, speed) = measure(arguments, &mut grid, &load, part).await?;
+        speeds.push(speed);
         workers.get_or_insert_with(|| groups(&grid));
         let values: Vec<_> = measured.iter().map(|(name, _, value)| format!("{name} {value:.1}")).collect();
         say(format_args!("part {number}: {}", values.join(", ")));
@@ -78,7 +80,10 @@ pub async fn run(arguments: &Arguments, interpreter: &Path) -> Result<bool> {
     }
     let kept = arguments.ids_kept.map_or(Duration::from_millis(ROUTER_ID_KEPT_MS), Duration::from_secs);
     let mut checks = match levels::reference(PARTS, part, kept) {
-        Some(reference) => all.iter().filter_map(|series| series.check(reference)).collect(),
+        Some(reference) => {
+            let machine = speeds[speeds.len() - 1] / speeds[reference];
+            all.iter().filter_map(|series| series.check(reference, machine)).collect()
+        }
         None => vec![(format!("the run is too short for ids that are kept for {kept:?}"), false)],
     };
     checks.extend([
@@ -109,17 +114,19 @@ fn cpu_seconds(grid: &Processes) -> [f64; 4] {
     groups(grid).map(|(_, pids)| pids.into_iter().map(cpu_time).sum::<Duration>().as_secs_f64())
 }
 
-/// Measures one part of the run. Memory and open files are means, because single peaks depend on when checkpoints coincide.
+/// Measures one part of the run, and the machine's speed in it. Memory and open files are means, because single peaks depend
+/// on when checkpoints coincide.
 async fn measure(
     arguments: &Arguments,
     grid: &mut Processes,
     load: &Load,
     duration: Duration,
-) -> Result<Vec<(String, Bound, f64)>> {
+) -> Result<(Vec<(String, Bound, f64)>, f64)> {
     let (began, mut samples, mut sums) = (Instant::now(), 0.0, [(0, 0); 4]);
-    let cpu_before = cpu_seconds(grid);
+    let (cpu_before, mut gauge) = (cpu_seconds(grid), Gauge::start()?);
     while began.elapsed() < duration {
         tokio::time::sleep(LOOK_EVERY).await;
+        gauge.sample()?;
         grid.check_all_run()?;
         load.check()?;
         for ((bytes, files), (_, pids)) in sums.iter_mut().zip(groups(grid)) {
@@ -132,10 +139,10 @@ async fn measure(
         (load.take_latencies(), load.take_counts(), began.elapsed().as_secs_f64());
     latencies_us.sort_unstable();
     let p99_ms = latencies_us.get(latencies_us.len() * 99 / 100).map_or(0.0, |us| f64::from(*us) / 1e3);
-    let (rate, size) = (Bound::AtLeast(arguments.rate_min), Bound::Level(arguments.growth_max));
+    let (rate, size) = (Bound::Rate(arguments.rate_min), Bound::Level(arguments.growth_max));
     let mut measured = vec![
         ("updates/s".to_owned(), rate, latencies_us.len() as f64 / seconds),
-        ("p99 ms of updates".to_owned(), Bound::AtMost(arguments.p99_max), p99_ms),
+        ("p99 ms of updates".to_owned(), Bound::Latency(arguments.p99_max), p99_ms),
     ];
     for (feature, steps) in Feature::ALL.into_iter().zip(steps) {
         measured.push((format!("{}/s", feature.name()), rate, steps as f64 / seconds));
@@ -148,5 +155,7 @@ async fn measure(
         measured.push((format!("CPU % of {name}"), Bound::None, 100.0 * (after - before) / seconds));
     }
     measured.push(("MiB on disk".to_owned(), Bound::None, disk_bytes(grid.folder()) as f64 / MIB));
-    Ok(measured)
+    let speed = gauge.speed()?;
+    measured.push(("speed of the machine".to_owned(), Bound::None, speed));
+    Ok((measured, speed))
 }

@@ -1,5 +1,6 @@
 //! Decides whether the measurements of a run have levelled off.
 
+use super::SAME_SPEED;
 use std::time::Duration;
 
 /// Ids are deleted in batches, so the work of their expiry is steady only a moment after it has begun.
@@ -17,9 +18,11 @@ pub struct Series {
 /// The limit of the last value, as a multiple of the reference part's.
 #[derive(Clone, Copy)]
 pub enum Bound {
-    AtLeast(f64),
-    AtMost(f64),
-    /// Like `AtMost`, and the value must not grow steadily. Beside a large constant share, that would stay below the limit.
+    /// The minimum of a rate.
+    Rate(f64),
+    /// The maximum of a latency.
+    Latency(f64),
+    /// The maximum of a size, which also must not grow steadily. Beside a large constant share, that would stay below the limit.
     Level(f64),
     /// The value is only shown.
     None,
@@ -34,16 +37,17 @@ pub fn reference(parts: u32, part: Duration, ids_kept: Duration) -> Option<usize
 
 impl Series {
     /// Returns the description and the result of its check. A value of 0 means that nothing was measured, and fails.
-    pub fn check(&self, reference: usize) -> Option<(String, bool)> {
+    /// `machine` is the machine's speed in the last part, as a multiple of that in the reference part.
+    pub fn check(&self, reference: usize, machine: f64) -> Option<(String, bool)> {
         let times = self.values.last()? / self.values[reference];
-        let grows = matches!(self.bound, Bound::Level(_)) && self.grows_steadily();
-        let is_within = match self.bound {
-            Bound::AtLeast(least) => times >= least,
-            Bound::AtMost(most) | Bound::Level(most) => times <= most && !grows,
+        let (times, is_within, remark) = match self.bound {
+            Bound::Rate(least) => (times / machine, times / machine >= least, SAME_SPEED),
+            Bound::Latency(most) => (times * machine, times * machine <= most, SAME_SPEED),
+            Bound::Level(_) if self.grows_steadily() => (times, false, ", and it grows steadily"),
+            Bound::Level(most) => (times, times <= most, ""),
             Bound::None => return None,
         };
-        let trend = if grows { ", and it grows steadily" } else { "" };
-        let text = format!("{}: {times:.2} times that of part {}{trend}", self.name, reference + 1);
+        let text = format!("{}: {times:.2} times that of part {}{remark}", self.name, reference + 1);
         Some((text, is_within && times.is_normal()))
     }
 
@@ -70,9 +74,9 @@ mod tests {
     #[test]
     fn steady_growth_a_falling_rate_and_a_missing_measurement_fail() {
         let passes = |bound, values: [f64; 5]| {
-            Series { name: String::new(), bound, values: values.into() }.check(3).unwrap().1
+            Series { name: String::new(), bound, values: values.into() }.check(3, 1.0).unwrap().1
         };
-        let (size, rate) = (Bound::Level(1.1), Bound::AtLeast(0.8));
+        let (size, rate) = (Bound::Level(1.1), Bound::Rate(0.8));
         assert!(passes(size, [1.0, 2.0, 3.0, 3.0, 3.1]) && !passes(size, [1.0, 2.0, 3.0, 4.0, 5.0]));
         assert!(
             !passes(size, [34.0, 38.0, 42.0, 45.0, 48.0]) && passes(size, [20.0, 32.0, 42.0, 45.0, 47.0])
@@ -80,5 +84,16 @@ mod tests {
         assert!(passes(rate, [9.0, 9.0, 8.0, 7.0, 7.0]) && !passes(rate, [9.0, 8.0, 7.0, 6.0, 4.0]));
         assert!(!passes(size, [0.0; 5]) && !passes(size, [1.0, 1.0, 1.0, 1.0, 0.0]));
         assert!(!passes(rate, [0.0, 0.0, 0.0, 0.0, 1.0]));
+    }
+
+    #[test]
+    fn the_speed_of_the_machine_neither_causes_nor_hides_a_failure() {
+        let passes = |bound, last: f64, machine| {
+            Series { name: String::new(), bound, values: vec![1.0, last] }.check(0, machine).unwrap().1
+        };
+        let (rate, latency, size) = (Bound::Rate(0.8), Bound::Latency(2.0), Bound::Level(1.1));
+        assert!(passes(rate, 0.5, 0.5) && !passes(rate, 0.3, 0.5) && !passes(rate, 1.0, 2.0));
+        assert!(passes(latency, 3.0, 0.5) && !passes(latency, 5.0, 0.5) && !passes(latency, 1.5, 2.0));
+        assert!(!passes(size, 1.2, 0.5) && !passes(size, 1.2, 2.0));
     }
 }

@@ -9,7 +9,8 @@
 //! last part has less than 80 % of the second part's rate, or more than twice its p99. It also fails if the
 //! peak of memory is more than 10 % above that of the third part, if the [disk usage](disk) of the last two
 //! parts is more than 10 % above that of the two before, or if too many entries are slow to apply. The first
-//! part is not compared, because it includes the time before the first ids expire.
+//! part is not compared, because it includes the time before the first ids expire. Rates and latencies are
+//! compared at the same [speed of the machine](machine).
 //!
 //! With `--cluster`, each server has its own process and default settings, and the load includes Python workers, a
 //! subscription and workflows: see [`cluster`].
@@ -22,6 +23,7 @@ mod features;
 mod grid;
 mod levels;
 mod load;
+mod machine;
 
 use afdg_runtime::resident_bytes;
 use afdg_tests::usage::disk_bytes;
@@ -29,6 +31,7 @@ use clap::Args;
 use disk::DiskSamples;
 use grid::Grid;
 use load::Load;
+use machine::Gauge;
 use std::{
     io::Write,
     path::PathBuf,
@@ -42,11 +45,12 @@ const EXIT_NO_RESULT: u8 = 2;
 const IDS_KEPT_S: u64 = 60;
 /// Number of parts that are compared with each other.
 const PARTS: u32 = 5;
-/// Interval at which memory and disk usage are measured.
+/// Interval at which memory, disk usage and the machine's speed are measured.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Maximum fraction of entries that may take longer than [`grid::APPLY_SLOW`] to apply. On a busy machine,
 /// the thread that applies an entry can be preempted.
 const SLOW_APPLIES_MAX: f64 = 0.001;
+const SAME_SPEED: &str = ", at the same speed of the machine";
 
 /// Runs a grid at full rate and checks that it neither slows down nor grows.
 #[derive(Debug, Args)]
@@ -97,6 +101,7 @@ struct Part {
     p99_ms: f64,
     memory_bytes: u64,
     disk: DiskSamples,
+    machine: f64,
 }
 
 pub async fn main(arguments: Arguments) -> ExitCode {
@@ -125,17 +130,18 @@ async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     grid::keep_ids(&grid.endpoint, arguments.ids_kept.unwrap_or(IDS_KEPT_S)).await?;
     let load = Load::start(&grid.endpoint, arguments.in_flight).await?;
     let duration = Duration::from_secs(60 * arguments.minutes) / PARTS;
-    say(format_args!("part  updates/s  p50 ms  p99 ms  memory MiB  disk MiB"));
+    say(format_args!("part  updates/s  p50 ms  p99 ms  memory MiB  disk MiB  speed of the machine"));
     let mut parts = Vec::new();
     for number in 1..=PARTS {
         let part = measure(&grid, &load, duration).await?;
         say(format_args!(
-            "{number:4}  {:9.0}  {:6.1}  {:6.1}  {:10}  {:8}",
+            "{number:4}  {:9.0}  {:6.1}  {:6.1}  {:10}  {:8}  {:20.0}",
             part.rate,
             part.p50_ms,
             part.p99_ms,
             part.memory_bytes >> 20,
-            part.disk.peak() >> 20
+            part.disk.peak() >> 20,
+            part.machine
         ));
         parts.push(part);
     }
@@ -157,15 +163,11 @@ async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     };
     let memory_growth = last.memory_bytes as f64 / third.memory_bytes as f64;
     let disk_growth = disk::growth([&second.disk, &third.disk], [&fourth.disk, &last.disk]);
+    let machine = last.machine / second.machine;
+    let (rate, p99) = (last.rate / second.rate / machine, last.p99_ms / second.p99_ms * machine);
     let checks = [
-        (
-            format!("rate: {:.2} times the second part's", last.rate / second.rate),
-            last.rate >= arguments.rate_min * second.rate,
-        ),
-        (
-            format!("p99: {:.2} times the second part's", last.p99_ms / second.p99_ms),
-            last.p99_ms <= arguments.p99_max * second.p99_ms,
-        ),
+        (format!("rate: {rate:.2} times the second part's{SAME_SPEED}"), rate >= arguments.rate_min),
+        (format!("p99: {p99:.2} times the second part's{SAME_SPEED}"), p99 <= arguments.p99_max),
         (format!("memory: {memory_growth:.2} times the third part's"), memory_growth <= arguments.growth_max),
         (
             format!("disk: {disk_growth:.2} times the level of the second and third part"),
@@ -192,9 +194,10 @@ fn report(checks: &[(String, bool)]) -> bool {
 async fn measure(grid: &Grid, load: &Load, duration: Duration) -> anyhow::Result<Part> {
     let began = Instant::now();
     load.take_latencies();
-    let (mut memory_bytes, mut disk) = (0, DiskSamples::default());
+    let (mut memory_bytes, mut disk, mut gauge) = (0, DiskSamples::default(), Gauge::start()?);
     while began.elapsed() < duration {
         tokio::time::sleep(LOOK_EVERY.min(duration.saturating_sub(began.elapsed()))).await;
+        gauge.sample()?;
         load.check()?;
         memory_bytes = resident_bytes(grid.pid()).max(memory_bytes);
         for folder in grid.folders() {
@@ -207,5 +210,5 @@ async fn measure(grid: &Grid, load: &Load, duration: Duration) -> anyhow::Result
     latencies_us.sort_unstable();
     let ms =
         |percent| latencies_us.get(latencies_us.len() * percent / 100).map_or(0.0, |us| f64::from(*us) / 1e3);
-    Ok(Part { rate, p50_ms: ms(50), p99_ms: ms(99), memory_bytes, disk })
+    Ok(Part { rate, p50_ms: ms(50), p99_ms: ms(99), memory_bytes, disk, machine: gauge.speed()? })
 }
