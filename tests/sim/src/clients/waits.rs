@@ -191,16 +191,11 @@ impl Client {
     /// Returns `true` if the payment is acknowledged. `end` says whether the trip has ended.
     async fn pay(&self, trip: &Trip, end: &watch::Sender<bool>) -> Result<bool> {
         let (Some(delay_ms), number) = (trip.pay_after_ms, trip.plan.trip) else { return Ok(false) };
-        let promise = loop {
-            match self.board.agency.promise(number) {
-                Some(promise) => break promise,
-                None => sleep(Duration::from_millis(10)).await,
-            }
-        };
+        self.newest_promise(number).await;
         sleep(Duration::from_millis(delay_ms)).await;
         let is_restored = self.board.lock().is_restored;
         if self.random(3) == 0 {
-            match self.complete_with(&promise, "\"no number\"".to_owned()).await? {
+            match self.complete_with(number, "\"no number\"".to_owned()).await? {
                 Some(Reason::RequestMalformed) => sometimes!("payments of a wrong shape refused"),
                 Some(Reason::NotFound) => {}
                 Some(Reason::IdReused) if is_restored => {}
@@ -210,7 +205,7 @@ impl Client {
         loop {
             // A restored grid may not have created the promise yet.
             let is_created = !is_restored || *end.borrow();
-            match self.complete_with(&promise, number.to_string()).await? {
+            match self.complete_with(number, number.to_string()).await? {
                 None => {
                     self.board.agency.acknowledge(number);
                     return Ok(true);
@@ -223,10 +218,21 @@ impl Client {
         }
     }
 
+    /// Waits until a trip has a promise, and returns its id. A trip that began before the upgrade, and that the backup lacks,
+    /// has another id in the restored grid, and so has its promise.
+    async fn newest_promise(&self, trip: u64) -> String {
+        loop {
+            match self.board.agency.promise(trip) {
+                Some(promise) => return promise,
+                None => sleep(Duration::from_millis(10)).await,
+            }
+        }
+    }
+
     /// Returns the reason of the refusal, if there is one.
-    async fn complete_with(&self, promise: &str, json: String) -> Result<Option<Reason>> {
+    async fn complete_with(&self, trip: u64, json: String) -> Result<Option<Reason>> {
         let result = Some(complete_request::Result::ValueJson(json));
-        let request = CompleteRequest { promise: promise.to_owned(), result };
+        let request = CompleteRequest { promise: self.newest_promise(trip).await, result };
         let send = || async {
             self.grids[self.any_extension()].clone().complete(limited(request.clone(), TIMEOUT_MS)).await
         };
