@@ -22,7 +22,6 @@ use afdg_types::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 #[doc(hidden)] // For region nodes.
 pub use permits::{Permit, WantedPermit};
 pub use promise_names::completed_names;
@@ -287,21 +286,16 @@ pub trait TurnView: Send + Sync + 'static {
     /// Carries out a step, unless an earlier run of the turn has recorded its result.
     ///
     /// Returns `None` for a promise that is open. Any other result is recorded. The default implementation fails.
-    async fn step(&self, _step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+    async fn step(&self, _step: Step) -> Result<Option<StepResult>, TurnFailure> {
         Err(unsupported())
     }
 
     /// Runs actions in parallel, except for those whose results an earlier run has recorded. Records each result as soon as
     /// it is known, and returns them in the order of `actions`.
     ///
-    /// The actions limit their own time, which does not count towards the handler's. The default implementation runs them
-    /// one after the other.
-    async fn run_actions(&self, actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
-        let mut results = Vec::new();
-        for TimedAction { name, run, .. } in actions {
-            results.push(self.step(Step::Run(name, run)).await?.ok_or_else(unsupported)?);
-        }
-        Ok(results)
+    /// The actions limit their own time, which does not count towards the handler's. The default implementation fails.
+    async fn run_actions(&self, _actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
+        Err(unsupported())
     }
 
     /// Pauses between two attempts of an action. A view for tests may return at once.
@@ -329,16 +323,10 @@ pub trait TurnView: Send + Sync + 'static {
         Err(unsupported())
     }
 
-    /// Returns `None` unless the cluster has [`Feature::Overlap`](afdg_types::Feature::Overlap).
+    /// Returns `None` if the view stores no notes.
     #[doc(hidden)] // For region nodes.
     fn workflows(&self) -> Option<&dyn WorkflowView> {
         None
-    }
-
-    /// Returns `false` while the cluster may have nodes that can't read the generation in a list's cursor.
-    #[doc(hidden)] // For region nodes.
-    fn has_list_cursors(&self) -> bool {
-        true
     }
 
     /// Returns `true` if the turn belongs to a transaction.
@@ -378,23 +366,18 @@ pub trait TurnView: Send + Sync + 'static {
     fn set_queued(&self, _is_queued: bool) {}
 }
 
-/// Returns [`TurnView::workflows`], or the failure of a turn that uses `what` without it.
-pub(crate) fn workflows_of<'a>(
-    view: &'a dyn TurnView,
-    what: &str,
-) -> Result<&'a dyn WorkflowView, TurnFailure> {
-    let text = || format!("{what} need a newer format version; run 'afdg cluster upgrade'");
-    view.workflows().ok_or_else(|| TurnFailure::Step(text()))
+/// Returns [`TurnView::workflows`], or the failure of a turn that needs it in a view without one.
+pub(crate) fn workflows_of(view: &dyn TurnView) -> Result<&dyn WorkflowView, TurnFailure> {
+    view.workflows().ok_or_else(unsupported)
 }
 
 fn unsupported() -> TurnFailure {
     TurnFailure::Step("this view supports neither actions nor promises".to_owned())
 }
 
-/// A handler's contact with the world outside of the grid. Promises are numbered from 0 for each message.
-pub enum Step<'a> {
-    /// Runs the action with this name.
-    Run(&'a str, BoxFuture<'a, Result<StepResult, TurnFailure>>),
+/// A use of a promise without a label. Promises are numbered from 0 for each message.
+#[derive(Clone, Copy, Debug)]
+pub enum Step {
     /// Creates a promise. The result is `None`, or an error if there is no room for the promise.
     Create(u16),
     /// Waits until a promise has its result, and holds the agent meanwhile.

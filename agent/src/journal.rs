@@ -86,7 +86,7 @@ impl Journal {
         turn: &Turn,
         view: Arc<dyn TurnView>,
     ) -> Result<(Self, Bytes), TurnFailure> {
-        let (request, past) = stored.load(&|name| workflows_of(&*view, "long journals")?.note(name))?;
+        let (request, past) = stored.load(&|name| workflows_of(&*view)?.note(name))?;
         if !past.is_empty() {
             view.set_replaying(true);
         }
@@ -192,7 +192,7 @@ impl Journal {
         let workflows = view.workflows();
         let (journal, next_ordinal, notes) = {
             let stored = &mut self.state().stored;
-            let mut head = stored.encode(workflows.is_some())?;
+            let mut head = stored.encode()?;
             let max = if workflows.is_some() { JOURNAL_BYTES_MAX } else { MESSAGE_BYTES_MAX };
             let bytes = stored.moved_bytes() + head.len();
             if bytes > max {
@@ -201,7 +201,7 @@ impl Journal {
             let mut notes = Vec::new();
             if workflows.is_some() && stored.is_large(head.len()) {
                 notes = stored.move_turns()?;
-                head = stored.encode(true)?;
+                head = stored.encode()?;
             }
             (head, stored.next_ordinal(), notes)
         };

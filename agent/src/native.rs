@@ -238,7 +238,7 @@ impl AgentType {
         resumed: Option<Stored>,
         view: Arc<dyn TurnView>,
     ) -> Result<TurnOutput, TurnFailure> {
-        let overlaps = handlers.overlaps() && view.workflows().is_some_and(WorkflowView::overlaps);
+        let overlaps = view.workflows().is_some_and(WorkflowView::overlaps);
         let stored = resumed.unwrap_or_else(|| Stored::new(turn.request.clone(), overlaps));
         let (journal, request) = Journal::open(stored, &turn, view)?;
         let (journal, may_stay) = (Arc::new(journal), handlers.may_stay_in_memory());
@@ -273,12 +273,6 @@ pub trait Handlers: Send + Sync + 'static {
     /// Returns `false` if the host must drop a handler when it is suspended, because it occupies something scarce.
     #[doc(hidden)] // For workers.
     fn may_stay_in_memory(&self) -> bool {
-        true
-    }
-
-    /// Returns `false` if the handlers get their results in rounds, even where operations could overlap.
-    #[doc(hidden)] // For workers.
-    fn overlaps(&self) -> bool {
         true
     }
 }

@@ -76,7 +76,7 @@ impl TurnView for Ending {
         pending().await
     }
 
-    async fn step(&self, _: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+    async fn step(&self, _: Step) -> Result<Option<StepResult>, TurnFailure> {
         pending().await
     }
 

@@ -117,8 +117,7 @@ impl Announcer {
             link.take_if(|(linked, _)| linked != address);
             let stub = link.get_or_insert_with(|| (address.clone(), self.connect(address))).1.clone();
             let (is_heard, obstacle) = match self.announce(stub, started).await {
-                // An earlier program does not send its id.
-                Ok(answer) if answer.server == server || answer.server == 0 => (true, answer.obstacle),
+                Ok(answer) if answer.server == server => (true, answer.obstacle),
                 Ok(answer) => (false, format!("server {} listens there", answer.server)),
                 Err(why) => (false, why),
             };

@@ -26,8 +26,7 @@ pub(crate) fn next_first_rule(state: &CatalogState, config: &AccessConfig, at_ms
 pub(crate) fn next_admin(state: &CatalogState, config: &AccessConfig, at_ms: u64) -> Option<Command> {
     let admin = config.add_admin.as_ref()?;
     let rule = AccessRule { who: admin.clone(), allows: Permission::Administer };
-    let command = is_missing(state, &rule).then(|| add(rule, admin, "add_admin", at_ms))?;
-    (command.format_version() <= state.format_version()).then_some(command)
+    (!state.is_below_floor() && is_missing(state, &rule)).then(|| add(rule, admin, "add_admin", at_ms))
 }
 
 fn is_missing(state: &CatalogState, rule: &AccessRule) -> bool {

@@ -29,6 +29,7 @@ mod config;
 mod configured_rules;
 mod confirmation;
 mod copy;
+mod format;
 mod hindrances;
 mod hints;
 mod initialize;

@@ -11,6 +11,7 @@
 use crate::{
     config::{AccessConfig, Bootstrap},
     configured_rules::{next_admin, next_first_rule},
+    format::{floor_problem, next_format},
     hindrances::Hindrance,
     log::CatalogLog,
     moves::{find_failure, next_move, next_move_end, next_recovery_end, next_repair_move},
@@ -21,12 +22,12 @@ use crate::{
     time::TimeKeeper,
 };
 use afdg_catalog_machine::{
-    CATALOG_ACTOR, CatalogState, ChangeApp, Command, EndMove, FIRST_FORMAT_VERSION, ForgetNode, FormCluster,
-    Node, NodeState, NoteProgress, Outcome, PlacePerNode, PlaceRegions, PreferLeaders, PutServer,
-    RaiseFormat, RegionPhase, RegionReady, Reply, SetNodeState,
+    CATALOG_ACTOR, CatalogState, ChangeApp, Command, EndMove, ForgetNode, FormCluster, Node, NodeState,
+    NoteProgress, Outcome, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RegionPhase, RegionReady,
+    Reply, SetNodeState,
 };
 use afdg_runtime::World;
-use afdg_types::{ClusterId, Feature, apps::AppChange};
+use afdg_types::{ClusterId, apps::AppChange};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -41,10 +42,8 @@ const PROPOSALS_MAX: usize = 10_000;
 const NOTE_PROGRESS_EVERY_MS: u64 = 60_000;
 /// Time after which a replaced node without replicas is removed from the catalog.
 const FORGET_REPLACED_AFTER_MS: u64 = 24 * 60 * 60 * 1_000;
-/// Regions of a cluster without a configured number, if its servers can't shift slots. Otherwise its units of limits.
+/// The units of limits of a cluster without a configured number of regions.
 const REGIONS_DEFAULT: u16 = 64;
-/// Time for which the placement of such a cluster waits for a silent catalog server to name its format version.
-const FORMAT_WAIT: Duration = Duration::from_secs(60);
 
 /// How long a node may be silent before its state changes.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +79,7 @@ impl Reconciler {
         let mut tick = interval(period);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_go = Instant::now();
+        let mut logged_problem = None;
         loop {
             tokio::select! {
                 _ = tick.tick() => {}
@@ -94,8 +94,18 @@ impl Reconciler {
             }
             self.go(&cluster).await;
             self.change_members().await;
+            self.log_floor_problem(&mut logged_problem);
             last_go = Instant::now();
         }
+    }
+
+    /// Logs the servers with a program that is too old, whenever they differ from those in `logged`.
+    fn log_floor_problem(&self, logged: &mut Option<String>) {
+        let problem = self.soft.view().and_then(|view| floor_problem(&self.state.borrow(), &view));
+        if let Some(new) = problem.as_ref().filter(|_| problem != *logged) {
+            tracing::warn!("{new}");
+        }
+        *logged = problem;
     }
 
     /// Adds new catalog servers to the Raft group, and takes removed ones out.
@@ -131,7 +141,9 @@ impl Reconciler {
             let next = next
                 .or_else(|| next_command(&state, &view, now, self.patience, self.bootstrap, cluster, at_ms));
             let next = next.or_else(|| next_address(&state, &view, &self.own, at_ms));
-            let next = next.or_else(|| next_format(&state, &view, self.format_version, at_ms));
+            let next = next.or_else(|| {
+                next_format(&state, &view, self.format_version, now, self.patience.dead_after, at_ms)
+            });
             let next = next.or_else(|| next_expiry(&state, at_ms));
             let next = next.or_else(|| next_progress(&state, &view, self.time.now_ms()));
             let Some(command) = next else { return };
@@ -231,8 +243,11 @@ fn next_command(
     if let Some(command) = next_node_state(state, view, now, patience, at_ms) {
         return Some(command);
     }
+    if state.is_below_floor() {
+        return None;
+    }
     if !state.is_placed() {
-        return next_placement(state, view, now, bootstrap, at_ms);
+        return next_placement(state, bootstrap, at_ms);
     }
     let creating = state.regions.iter().filter(|(_, region)| region.phase == RegionPhase::Creating);
     // Until an entry is committed, the leader's disk may be the only one that knows the group.
@@ -243,25 +258,17 @@ fn next_command(
         return Some(Command::RegionReady(RegionReady { region, at_ms }));
     }
     let leaders = || Some(Command::PreferLeaders(PreferLeaders { leaders: state.next_leaders()?, at_ms }));
-    let next = next_recovery_end(state, view, now, patience.lease, at_ms)
+    next_recovery_end(state, view, now, patience.lease, at_ms)
         .or_else(|| next_move_end(state, view, now, patience, at_ms))
         .or_else(|| next_repair_move(state, view, now, patience.lease, at_ms))
         .or_else(leaders)
         .or_else(|| next_shift_step(state, view, now, patience.lease, at_ms))
         .or_else(|| next_move(state, view, now, patience.lease, at_ms))
-        .or_else(|| next_forgotten(state, at_ms));
-    next.filter(|command| command.format_version() <= state.format_version())
+        .or_else(|| next_forgotten(state, at_ms))
 }
 
-/// Returns a command that places the regions of a new cluster. One region per node needs shifts, so that placement waits
-/// for [`next_format`].
-fn next_placement(
-    state: &CatalogState,
-    view: &View,
-    now: Instant,
-    bootstrap: Bootstrap,
-    at_ms: u64,
-) -> Option<Command> {
+/// Returns a command that places the regions of a new cluster.
+fn next_placement(state: &CatalogState, bootstrap: Bootstrap, at_ms: u64) -> Option<Command> {
     let nodes_min = bootstrap.nodes;
     let usable = state.nodes.iter().filter(|(id, node)| state.takes_replicas(**id, node));
     if usable.count() < usize::try_from(nodes_min).unwrap_or(usize::MAX).max(1) {
@@ -269,13 +276,10 @@ fn next_placement(
     }
     // Another leader may have formed the cluster with another configuration.
     let is_default = bootstrap.regions == 0 && state.cluster.as_ref()?.regions_wanted == REGIONS_DEFAULT;
-    if is_default && state.has(Feature::Shifts) {
-        return Some(Command::PlacePerNode(PlacePerNode { nodes_min, at_ms }));
-    }
-    let may_rise = state.format_version() == FIRST_FORMAT_VERSION
-        && state.nodes_format_version() >= Some(Feature::Shifts.version())
-        && now.saturating_duration_since(view.since) < FORMAT_WAIT;
-    (!is_default || !may_rise).then_some(Command::PlaceRegions(PlaceRegions { nodes_min, at_ms }))
+    Some(match is_default {
+        true => Command::PlacePerNode(PlacePerNode { nodes_min, at_ms }),
+        false => Command::PlaceRegions(PlaceRegions { nodes_min, at_ms }),
+    })
 }
 
 /// Returns a command that removes a replaced node from the catalog after [`FORGET_REPLACED_AFTER_MS`]. Until then, the
@@ -305,24 +309,6 @@ fn next_address(state: &CatalogState, view: &View, own: &(u64, String), at_ms: u
     let mut known = std::iter::once(own).filter(|(server, _)| may_join(server)).chain(others);
     let (server, address) = known.find(|(id, address)| state.servers.get(id) != Some(*address))?;
     Some(Command::PutServer(PutServer { server, address: address.clone(), at_ms }))
-}
-
-/// Returns a command that raises the format version of a new cluster to the newest one that all servers can read. Later,
-/// only an operator raises it, because that makes a rollback impossible.
-///
-/// `own` is the newest version that this server can read. A server that was removed may still announce itself, but does
-/// not count.
-fn next_format(state: &CatalogState, view: &View, own: u32, at_ms: u64) -> Option<Command> {
-    if state.format_version() > FIRST_FORMAT_VERSION {
-        return None;
-    }
-    let others = state.servers.keys().filter_map(|server| view.servers.get(server));
-    let versions: Vec<u32> = others.map(|seen| seen.format_version).collect();
-    let version = state.nodes_format_version()?.min(versions.iter().copied().min().unwrap_or(own)).min(own);
-    // This server does not announce itself.
-    let is_complete = versions.len() + 1 >= state.servers.len();
-    let is_newer = is_complete && version > state.format_version();
-    is_newer.then_some(Command::RaiseFormat(RaiseFormat { version, at_ms }))
 }
 
 /// Returns a command that records cluster time and log lengths. The next leader of the catalog needs them to

@@ -10,7 +10,7 @@ use afdg_catalog_machine::{
     CATALOG_ACTOR, CatalogState, Command, Copies, Node, NodeState, RecoverRegion, Region, RegionPhase,
     RepairSlots, Revival, limits::REPLICAS_MAX,
 };
-use afdg_types::{Feature, NodeId, RegionId, SlotSet};
+use afdg_types::{NodeId, RegionId, SlotSet};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -41,8 +41,7 @@ pub(crate) fn next_repair(
             (CATALOG_ACTOR.to_owned(), "all its replicas are from before the region".to_owned());
         return Some(Command::RecoverRegion(RecoverRegion { region, from, actor, reason, at_ms }));
     }
-    let may_repair = state.has(Feature::Provenance)
-        && state.reshaping.last_shift > 0
+    let may_repair = state.reshaping.last_shift > 0
         && survey.waiting().next().is_some()
         && survey.silent().is_empty()
         && survey.find_kept().is_none();
@@ -169,9 +168,6 @@ impl<'a> Survey<'a> {
             }
             let (silent, lost) = (self.silent(), self.plan(0).map(|repair| repair.lost_slots(self.state)));
             match lost.filter(|lost| !lost.is_empty()) {
-                _ if !self.state.has(Feature::Provenance) => {
-                    "its repair needs 'afdg cluster upgrade'".to_owned()
-                }
                 _ if !silent.is_empty() => format!(
                     "{} may have newer copies. Start or recover what is not lost, then run 'afdg region recover \
                      --accept-loss'",

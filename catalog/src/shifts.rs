@@ -12,7 +12,7 @@ use afdg_catalog_machine::{
 };
 use afdg_replication::TERMS_SKIPPED;
 use afdg_types::{
-    Feature, NodeId, RegionId, SlotSet,
+    NodeId, RegionId, SlotSet,
     planted::{Bug, planted},
     shift::{Decision, Ownership, Shift, Transfer},
 };
@@ -30,9 +30,6 @@ pub(crate) fn next_shift_step(
     lease: Duration,
     at_ms: u64,
 ) -> Option<Command> {
-    if !state.has(Feature::Shifts) {
-        return None;
-    }
     if state.reshaping.is_unverified {
         let adoption = shift_ends(state, view, at_ms).find(|end| end.needs_no_verification(state));
         return adoption.map(Command::EndShift).or_else(|| next_verification(state, view, now, lease, at_ms));
@@ -120,8 +117,8 @@ fn next_abandoned(
 
 /// Returns a command that stops a shift before one of its target's nodes has to refuse writes.
 fn next_interruption(state: &CatalogState, view: &View, at_ms: u64) -> Option<Command> {
-    let running = state.shifts.iter().filter(|shift| !state.interrupted.contains(&shift.number));
-    running.filter(|_| state.has(Feature::Cancellations)).find_map(|shift| {
+    let mut running = state.shifts.iter().filter(|shift| !state.interrupted.contains(&shift.number));
+    running.find_map(|shift| {
         let mut nodes =
             state.nodes_live().map(|(id, _)| id).filter(|node| state.has_replica(shift.to, *node));
         let reason = format!(

@@ -8,7 +8,6 @@
 use crate::{busy::Busy, hindrances::Hindrances, services::reloads::ReloadReports};
 use afdg_catalog_machine::{DataSize, Space, limits::REPLICAS_MAX};
 use afdg_proto::{pb::internal, shifts::ownership_from_wire};
-use afdg_replication::DiskSpace;
 use afdg_types::{Epoch, NodeId, RegionId, Term, shift::Ownership};
 use parking_lot::Mutex;
 use std::{
@@ -109,11 +108,10 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Returns `None` if the disk does not report its size. An earlier program is assumed to have the default reserve.
+    /// Returns `None` if the disk does not report its size.
     pub(crate) fn space(&self) -> Option<Space> {
         let internal::DiskReport { free_bytes, total_bytes, reserved_bytes, .. } = self.disk;
-        let reserved_bytes = reserved_bytes.unwrap_or_else(|| DiskSpace::default_reserve(total_bytes));
-        (total_bytes > 0).then_some(Space { free_bytes, reserved_bytes })
+        (total_bytes > 0).then_some(Space { free_bytes, reserved_bytes: reserved_bytes? })
     }
 }
 

@@ -11,7 +11,6 @@ const PAGES_MAX = 20;
 /** The largest page that the lists of the administration API offer. */
 const PAGE_ROWS_MAX = 1_000;
 /** The error of an earlier extension, which a load balancer can choose during an update, for a newer method. */
-const UNKNOWN_PATH = "the console has nothing at this path";
 const TOKEN_KEY = "afdg-token";
 
 const readsInFlight = new Map();
@@ -24,8 +23,6 @@ export class ApiError extends Error {
     this.metadata = metadata;
     this.isFinal = is_final;
     this.isDenial = reason === "ACCESS_DENIED" || reason === "NOT_AUTHENTICATED";
-    /** For the administration API: a server is too old for the request. */
-    this.isOutdated = reason === "UNKNOWN_METHOD" || message === UNKNOWN_PATH;
   }
 }
 

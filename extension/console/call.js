@@ -46,8 +46,7 @@ export function callCard(typeName, key) {
 }
 
 function callForm(type, schema, fixedKey) {
-  // An earlier extension does not list these methods.
-  const isStreaming = ({ name }) => schema.streaming_methods?.includes(name) ?? false;
+  const isStreaming = ({ name }) => schema.streaming_methods.includes(name);
   const select = h("select", { onchange: showFields }, methodOptions(type.methods, isStreaming));
   const fields = h("div");
   const result = h("div", { class: "result", role: "status" });

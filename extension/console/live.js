@@ -36,7 +36,7 @@ export function panel(title, load, everyMs = EVERY_MS_DEFAULT) {
     // The server logs each denial, and repeating the request would not help.
     if (error?.isDenial) return;
     // Panels update at the same instants, so that equal reads share a request.
-    const intervalMs = error?.isOutdated ? RARELY_MS : error ? EVERY_MS_DEFAULT : everyMs;
+    const intervalMs = error ? EVERY_MS_DEFAULT : everyMs;
     timer = setTimeout(update, intervalMs - (Date.now() % intervalMs));
   }
 
@@ -55,8 +55,6 @@ export function panel(title, load, everyMs = EVERY_MS_DEFAULT) {
     if (!loadedAt) content.replaceChildren();
     if (error.isDenial)
       return notice("plain", `Not allowed: ${error.message}. Sign in with a token that allows it.`);
-    if (error.isOutdated && !loadedAt)
-      return notice("plain", "Not available until all servers run this version of AFDG. Update the servers.");
     const state = loadedAt ? `Not updated since ${time(loadedAt)}: ` : "Not available: ";
     return notice("warn", h("strong", {}, state), error.message);
   }

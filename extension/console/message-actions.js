@@ -58,7 +58,7 @@ async function sendResult(request) {
   try {
     await change("Messages/CompletePromise", request);
   } catch (error) {
-    if (!error.isDenial && !error.isOutdated) throw error;
+    if (!error.isDenial) throw error;
     await submit("Complete", request);
   }
 }

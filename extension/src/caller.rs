@@ -105,20 +105,11 @@ impl Caller {
         self
     }
 
-    /// Starts the span of a message. Returns it with the message's origin. Fails if the cluster can't store its metadata yet.
-    pub(crate) fn start_span(&self, agent_type: &str, method: &str) -> Result<(Span, Origin), GridError> {
+    /// Starts the span of a message. Returns it with the message's origin.
+    pub(crate) fn start_span(&self, agent_type: &str, method: &str) -> (Span, Origin) {
         let span = self.tracer.start_request(self.trace, agent_type, method);
         let origin = self.origin.with_trace(span.context());
-        let span = span.with("afdg.caller", || self.who.to_string());
-        if origin.is_empty() || self.router.routes().has(Feature::Origins) {
-            return Ok((span, origin));
-        }
-        // Some replicas may be unable to read an origin.
-        if origin.metadata().is_empty() {
-            return Ok((span, Origin::EMPTY));
-        }
-        let text = "metadata can't be passed to handlers yet: the cluster is starting, or needs 'afdg cluster upgrade'";
-        Err(GridError::new(Reason::NotReady, text))
+        (span.with("afdg.caller", || self.who.to_string()), origin)
     }
 
     /// Returns the response and the id under which the call took effect.
@@ -137,7 +128,7 @@ impl Caller {
     pub(crate) async fn deliver(&self, mut message: OutgoingMessage) -> Result<(Bytes, MessageId), Status> {
         let refused = |error: GridError| of_grid_error(&error);
         let agent = message.agent.clone();
-        let (span, origin) = self.start_span(agent.agent_type(), &message.method).map_err(refused)?;
+        let (span, origin) = self.start_span(agent.agent_type(), &message.method);
         message.origin = origin;
         let mut id = self.router.expected_id(&message);
         let span = span.with_agent(&agent).with_message_id(id);
@@ -191,7 +182,7 @@ impl Caller {
         };
         // The type, and so the method's restriction, may have arrived after the first check.
         self.access.check_stream(&self.who, agent.as_str(), &method).map_err(refused)?;
-        let (span, origin) = self.start_span(&info.name, &method).map_err(refused)?;
+        let (span, origin) = self.start_span(&info.name, &method);
         let span = span.with_agent(&agent);
         let (access, who) = (Arc::clone(&self.access), self.who.clone());
         let client = Client {

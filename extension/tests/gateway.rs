@@ -183,7 +183,7 @@ fn table(node: &str) -> RoutingTable {
         |name: &str, key_field| TypeMethod { name: name.to_owned(), key_field, ..Default::default() };
     RoutingTable {
         settings: Default::default(),
-        format_version: 1,
+        format_version: afdg_types::limits::FORMAT_VERSION_MIN,
         rules: Vec::new(),
         cluster_id: "test".to_owned(),
         epoch: 1,
@@ -321,22 +321,10 @@ async fn a_stock_call_reaches_its_agent_unchanged() {
 }
 
 #[tokio::test]
-async fn a_deployment_does_not_wait_for_nodes_that_are_older_than_apps() {
+async fn origins_are_forwarded() {
     let grid = grid().await;
-    let request = GetPlatformRequest { app: "shop".to_owned() };
-    let status = AppsClient::new(grid.channel.clone()).get_platform(request).await.unwrap_err();
-    assert!(status.message().contains("older than apps; update it"), "{status}");
-    assert_eq!(code_and_reason(status), (Code::InvalidArgument, Reason::InvalidRequest));
-}
-
-#[tokio::test]
-async fn origins_are_forwarded_only_once_all_replicas_can_read_them() {
-    let grid = grid().await;
-    let request = || with(deposit("alice"), &[("afdg-meta-language", "ja"), ("cookie", "secret")]);
-    assert_eq!(grid.refused(DEPOSIT, request()).await.1, Reason::NotReady);
-    grid.table.send_modify(|table| (table.epoch, table.format_version) = (2, 4));
-    let accepted = async { while grid.unary(DEPOSIT, request()).await.is_err() {} };
-    tokio::time::timeout(Duration::from_secs(20), accepted).await.unwrap();
+    let request = with(deposit("alice"), &[("afdg-meta-language", "ja"), ("cookie", "secret")]);
+    grid.unary(DEPOSIT, request).await.unwrap();
     let origin = grid.node.received()[0].origin.clone().unwrap();
     assert_eq!(origin.metadata, [("language".to_owned(), "ja".to_owned())].into());
 }

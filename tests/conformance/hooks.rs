@@ -1,7 +1,7 @@
 //! The agents of `examples/manual/python/repository.py` and of `tests/e2e/workers/programs/hooks.py`, in Rust.
 
 use crate::rust_v1::*;
-use afdg_agent::{AgentError, AgentType, Code, Context, HttpRequest, HttpResponse, async_trait};
+use afdg_agent::{Action, AgentError, AgentType, Code, Context, HttpRequest, HttpResponse, async_trait};
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
 use serde_json::json;
@@ -39,7 +39,12 @@ impl HooksAgent for Hooks {
         let mut count = ctx.entity("count").value::<u64>().await?.unwrap_or(0);
         match request.path.rsplit('/').next() {
             Some("count") => {}
-            Some("act") => count += ctx.run("ten", async { Ok(10) }).await.expect("the action succeeds"),
+            Some("act") => {
+                count += ctx
+                    .run_action(Action::new("ten", |_| async { Ok(10) }))
+                    .await
+                    .expect("the action succeeds")
+            }
             Some("sleep") => ctx.sleep(Duration::from_millis(50)).await?,
             Some("later") => {
                 ctx.entity("count").set_value(&(count + 1)).await?;

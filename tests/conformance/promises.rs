@@ -1,7 +1,7 @@
 //! The promises of one script, by the names that it gives them.
 
 use crate::actions::append;
-use afdg_agent::{AgentError, Branch, Context, NamedPromise, Promise, TypedPromise};
+use afdg_agent::{Action, AgentError, Branch, Context, NamedPromise, Promise, TypedPromise};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -32,7 +32,7 @@ impl Promises {
             let promise = ctx.promise().await?;
             self.plain.entry(name.to_owned()).or_insert(promise).id()
         };
-        ctx.run(name, async { append(file, id) }).await
+        ctx.run_action(Action::new(name, |_| async { append(file, id) })).await
     }
 
     /// Only the wait for a plain promise fails at its timeout.

@@ -22,7 +22,6 @@ mod client;
 mod decoders;
 mod dependencies;
 mod limits;
-mod old_cluster;
 mod scatter;
 mod scatter_load;
 mod schedules;

@@ -1,7 +1,7 @@
 //! Agents that charge an outside provider and wait for its verdict, and a provider that counts.
 
 use crate::PATIENCE;
-use afdg_agent::{AgentError, AgentType, Context, async_trait};
+use afdg_agent::{Action, AgentError, AgentType, Context, async_trait};
 use afdg_example_counter::v1::{AddRequest, CounterCalls};
 use afdg_proto::pb::v1::{CompleteRequest, complete_request};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -109,7 +109,8 @@ impl Checkout {
             idempotency_key: ctx.idempotency_key(self.action),
             promise: promise.as_ref().map_or("", |promise| promise.id()).to_owned(),
         };
-        let receipt = ctx.run(self.action, self.provider.charge(charge)).await?;
+        let receipt =
+            ctx.run_action(Action::new(self.action, |_| self.provider.charge(charge.clone()))).await?;
         let add = || CounterCalls::add(&order, AddRequest { delta: receipt as i64, ..Default::default() });
         ctx.call(add()).await?;
         ctx.send(add())?;

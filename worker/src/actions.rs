@@ -61,9 +61,7 @@ impl Wanted {
         let mut time = || input.number().map(Duration::from_millis);
         let (retry, timeout) = (attempts.backoff(time()?, time()?), time()?);
         let is_recorded = input.bool()?;
-        // Earlier SDKs end here.
-        let limit =
-            if input.rest().is_empty() { None } else { input.optional(Reader::text)?.map(str::to_owned) };
+        let limit = input.optional(Reader::text)?.map(str::to_owned);
         Ok(Self { index, name, retry, timeout, is_recorded, limit })
     }
 

@@ -40,7 +40,6 @@ pub(crate) struct RemoteType {
     version: u32,
     agent_type: AgentType,
     releases: bool,
-    overlaps: bool,
 }
 
 impl RemoteType {
@@ -56,13 +55,7 @@ impl RemoteType {
         // The workers check the values, so their type does not matter here.
         let labels = api.hello().types[index].promises.iter();
         let agent_type = labels.fold(plain, |agent_type, label| agent_type.with_promise::<()>(label));
-        Self {
-            index,
-            version: hosted.description.version,
-            agent_type,
-            releases,
-            overlaps: api.hello().overlaps,
-        }
+        Self { index, version: hosted.description.version, agent_type, releases }
     }
 
     pub fn description(&self) -> &TypeDescription {
@@ -95,7 +88,6 @@ impl RemoteType {
         let (version, reentrancy) = (self.version, self.description().reentrancy);
         let handler = Arc::new(Handler {
             is_alone: run.worker.is_spare,
-            overlaps: self.overlaps,
             runs: Mutex::new(Some(Runs { run, twin })),
             version,
             // Read sets and journals would record values that the handler never asks for.
@@ -144,17 +136,11 @@ struct Handler {
     prefetches: bool,
     /// The run has a spare worker, which other suspects need.
     is_alone: bool,
-    /// The SDK can overlap operations.
-    overlaps: bool,
     interruption: Mutex<Option<Interruption>>,
 }
 
 #[async_trait]
 impl Handlers for Handler {
-    fn overlaps(&self) -> bool {
-        self.overlaps
-    }
-
     async fn handle(
         &self,
         context: &mut Context,
@@ -200,7 +186,7 @@ impl Handler {
         let cursor = stream.as_ref().and_then(StreamRun::cursor);
         let request = method.request.to_payload(&request).map_err(|error| malformed(method, error))?;
         let values = if self.prefetches { &shape.values[..] } else { &[] };
-        let overlaps = self.overlaps && context.overlaps();
+        let overlaps = context.overlaps();
         let mut start = write_start(context, &request, values, cursor.as_ref()).await?;
         start.bool(overlaps);
         let mut answer = runs

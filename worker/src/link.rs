@@ -378,10 +378,13 @@ fn decode_hello(hello: &[u8]) -> Result<Hello, String> {
     struct Version {
         protocol: u32,
         sdk: String,
+        /// SDKs before 0.1.3 can't take results as they end, and lack this field.
+        #[serde(default)]
+        overlaps: bool,
     }
     let unreadable = |error| format!("its description can't be read: {error}");
-    let Version { protocol, sdk } = rmp_serde::from_slice(hello).map_err(unreadable)?;
-    if !speaks(protocol) {
+    let Version { protocol, sdk, overlaps } = rmp_serde::from_slice(hello).map_err(unreadable)?;
+    if !speaks(protocol) || !overlaps {
         let own = env!("CARGO_PKG_VERSION");
         return Err(format!(
             "its SDK ({sdk}) does not fit this program ({own}); install the same version of both"

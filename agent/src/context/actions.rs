@@ -12,12 +12,35 @@ use serde::de::DeserializeOwned;
 impl Context {
     /// Runs an action with its retry policy and its time limit, and records its result.
     ///
-    /// The rules of [`Context::run`] apply, except that the action's time does not count towards the handler's time limit.
-    /// The agent is held meanwhile, also during the pauses between attempts.
+    /// A turn that runs again gets the recorded result, and the action is not run. If the node fails before the result is
+    /// recorded, the action does run again. So pass [`Attempt::idempotency_key`] to the service, which can then recognize
+    /// the repeated request.
+    ///
+    /// ```
+    /// # use afdg_agent::{Action, AgentError, Context};
+    /// # async fn charge(_key: &str, _cents: u64) -> Result<String, AgentError> { Ok(String::new()) }
+    /// async fn pay(ctx: &mut Context, cents: u64) -> Result<(), AgentError> {
+    ///     let action = Action::new("charge", |attempt| async move { charge(attempt.idempotency_key(), cents).await });
+    ///     let receipt = ctx.run_action(action).await?;
+    ///     ctx.entity("receipts").push(&receipt).await
+    /// }
+    /// ```
+    ///
+    /// The action's time does not count towards the handler's time limit. The agent is held meanwhile, also during the
+    /// pauses between attempts.
     ///
     /// # Errors
     ///
-    /// Returns the error of the last attempt, which is `ACTION_TIMED_OUT` if that attempt has exceeded its time limit.
+    /// Returns the error of the last attempt, which is `ACTION_TIMED_OUT` if that attempt has exceeded its time limit. The
+    /// error is recorded too. If the handler then refuses a send, the send's next attempt runs the failed action again.
+    ///
+    /// The turn fails if `T` can't encode the result or read it back, if the method is read-only, if the handler uses
+    /// the name twice, or if it exceeds [`ACTION_NAME_BYTES_MAX`] or [`STEP_RESULT_BYTES_MAX`]. Beyond
+    /// [`MESSAGE_STEPS_MAX`], the message ends with `WORKFLOW_TOO_LONG`.
+    ///
+    /// [`ACTION_NAME_BYTES_MAX`]: afdg_types::limits::ACTION_NAME_BYTES_MAX
+    /// [`STEP_RESULT_BYTES_MAX`]: afdg_types::limits::STEP_RESULT_BYTES_MAX
+    /// [`MESSAGE_STEPS_MAX`]: afdg_types::limits::MESSAGE_STEPS_MAX
     pub async fn run_action<T: DeserializeOwned>(&mut self, action: Action<'_, T>) -> Result<T, AgentError> {
         match self.run_all(vec![action]).await.pop() {
             Some(result) => result,

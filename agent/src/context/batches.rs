@@ -5,7 +5,7 @@
 
 use super::{
     Context,
-    overlapping::{WHAT, dropped_next},
+    overlapping::dropped_next,
     signals::values_waiting,
     waits::{blocked_failure, blocked_name},
 };
@@ -68,7 +68,7 @@ impl Context {
         if let Some(batch) = journal.map(|journal| journal.replay_batch(begun)).transpose()?.flatten() {
             return self.repeat_batch(&view, batch.ended, patience).await;
         }
-        let handles = self.choose(&view, workflows_of(&*view, WHAT)?, patience).await?;
+        let handles = self.choose(&view, workflows_of(&*view)?, patience).await?;
         let ended = self.overlap().outcomes(&handles);
         // A turn that finds all waits open leaves no trace.
         if let Some(journal) = journal.filter(|_| patience == Patience::Ending || !ended.is_empty()) {

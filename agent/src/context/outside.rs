@@ -1,8 +1,9 @@
-//! Plain actions and promises: one attempt, a value of any shape, and one wait that ends the promise.
+//! Plain promises: a value of any shape, and one wait that ends the promise.
+//!
+//! They write their own kind of journal, so the code of waiting workflows needs them.
 
 use super::{Context, steps::dropped};
 use crate::{
-    action::encode_result,
     host::{PromiseWait, Step, TurnFailure},
     journal::Journal,
     promise::{Branch, Source},
@@ -12,7 +13,7 @@ use afdg_types::{
     steps::{PromiseId, action_step, timed_out},
 };
 use bytes::Bytes;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// A result that a system outside of the grid provides later. Created by [`Context::promise`].
@@ -49,48 +50,6 @@ impl Promise {
 }
 
 impl Context {
-    /// Runs an action with an effect outside of the grid, and records its result.
-    ///
-    /// A turn that runs again gets the recorded result, and `action` is not run. If the node fails before the result is
-    /// recorded, the action does run again. So pass [`Context::idempotency_key`] to the service, which can then
-    /// recognize the repeated request.
-    ///
-    /// ```
-    /// # use afdg_agent::{AgentError, Context};
-    /// # async fn charge(_key: &str, _cents: u64) -> Result<String, AgentError> { Ok(String::new()) }
-    /// async fn pay(ctx: &mut Context, cents: u64) -> Result<(), AgentError> {
-    ///     let key = ctx.idempotency_key("charge-card");
-    ///     let receipt = ctx.run("charge-card", async { charge(&key, cents).await }).await?;
-    ///     ctx.entity("receipts").push(&receipt).await
-    /// }
-    /// ```
-    ///
-    /// The action's time counts towards the handler's time limit. For retries and a time limit of its own, use
-    /// [`Context::run_action`].
-    ///
-    /// # Errors
-    ///
-    /// Returns the action's error, which is recorded too. If the handler then refuses a send, the send's next attempt runs
-    /// the failed action again.
-    ///
-    /// The turn fails if `T` can't encode the result or read it back, if the method is read-only, if the handler uses
-    /// `name` twice, or if it exceeds [`ACTION_NAME_BYTES_MAX`] or [`STEP_RESULT_BYTES_MAX`]. Beyond
-    /// [`MESSAGE_STEPS_MAX`], the message ends with `WORKFLOW_TOO_LONG`.
-    ///
-    /// [`ACTION_NAME_BYTES_MAX`]: afdg_types::limits::ACTION_NAME_BYTES_MAX
-    /// [`STEP_RESULT_BYTES_MAX`]: afdg_types::limits::STEP_RESULT_BYTES_MAX
-    /// [`MESSAGE_STEPS_MAX`]: afdg_types::limits::MESSAGE_STEPS_MAX
-    pub async fn run<T: Serialize + DeserializeOwned>(
-        &mut self,
-        name: &str,
-        action: impl Future<Output = Result<T, AgentError>> + Send,
-    ) -> Result<T, AgentError> {
-        self.add_action(name)?;
-        let action = Box::pin(async move { encode_result(name, action.await) });
-        let value = self.step(Step::Run(name, action)).await?.unwrap_or_default();
-        self.decode_result(name, &value)
-    }
-
     /// Returns an idempotency key for the action with this name, in the form of a UUID.
     ///
     /// The key depends only on `name` and [`Context::message_id`]. So it is the same on every node and in every attempt.
@@ -100,16 +59,7 @@ impl Context {
 
     /// Creates a promise, which can be completed from now on until the handler has ended.
     ///
-    /// ```
-    /// # use afdg_agent::{AgentError, Context};
-    /// # use std::time::Duration;
-    /// # async fn ask_manager(_promise: &str) -> Result<(), AgentError> { Ok(()) }
-    /// async fn is_approved(ctx: &mut Context) -> Result<bool, AgentError> {
-    ///     let approval = ctx.promise().await?;
-    ///     ctx.run("ask", ask_manager(approval.id())).await?;
-    ///     ctx.wait(approval, Duration::from_secs(600)).await
-    /// }
-    /// ```
+    /// New code should use [`Context::promise_of`], which checks the value.
     ///
     /// # Errors
     ///
@@ -191,7 +141,7 @@ impl Context {
         }
     }
 
-    async fn step(&mut self, step: Step<'_>) -> Result<Option<Bytes>, AgentError> {
+    async fn step(&mut self, step: Step) -> Result<Option<Bytes>, AgentError> {
         let view = self.begin_step(dropped_step(&step))?;
         let is_waiting = matches!(step, Step::Wait(_));
         let result = self.outside(is_waiting, view.step(step)).await;
@@ -199,11 +149,8 @@ impl Context {
     }
 }
 
-fn dropped_step(step: &Step<'_>) -> TurnFailure {
+fn dropped_step(step: &Step) -> TurnFailure {
     match step {
-        Step::Run(name, _) => {
-            dropped(&format!("the action '{name}'"), "put the timeout inside of the action")
-        }
         Step::Create(_) => dropped("Context::promise", "await it to its end"),
         Step::Wait(_) | Step::Check(_) => dropped("a promise", "pass the timeout to Context::wait"),
     }

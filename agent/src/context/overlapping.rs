@@ -16,8 +16,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 
-pub(super) const WHAT: &str = "waits, actions and calls in parallel";
-
 /// The result of an overlapping operation.
 #[derive(Debug)]
 pub enum Ended {
@@ -150,7 +148,7 @@ impl Context {
         Box::pin(async {
             let (view, overlap) = (self.live_view(), self.overlap());
             overlap.abandon_dropped();
-            overlap.record_order(&*view, workflows_of(&*view, WHAT)?).await?;
+            overlap.record_order(&*view, workflows_of(&*view)?).await?;
             overlap.alongside(&*view, is_waiting, effect).await
         })
         .await
@@ -194,7 +192,7 @@ impl Context {
     /// Fails the turn if the cluster can't overlap operations.
     fn reach(&mut self, operation: Reached<'_>) -> Result<(), AgentError> {
         let view = self.live_view();
-        let workflows = workflows_of(&*view, WHAT).map_err(|failure| self.fail(failure))?;
+        let workflows = workflows_of(&*view).map_err(|failure| self.fail(failure))?;
         if !self.is_replaying() {
             workflows.reach(operation);
         }

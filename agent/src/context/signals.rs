@@ -5,7 +5,7 @@
 
 use super::{Context, named_promises::check_size};
 use crate::{
-    host::{TurnFailure, workflows_of},
+    host::TurnFailure,
     item, list,
     promise::{Settled, Signal},
     row::EntityKey,
@@ -54,7 +54,7 @@ impl Context {
     #[doc(hidden)] // For workers.
     pub async fn signal_encoded(&mut self, name: &str, item: Vec<u8>) -> Result<(), AgentError> {
         self.check_writable()?;
-        self.check_signal(name)?;
+        self.check_promise_name(name)?;
         check_size(name, &item).map_err(|failure| self.fail_hopeless(failure))?;
         let stored = position_of(&self.store, name).await.map_err(|failure| self.fail(failure))?;
         let position = stored.unwrap_or_default();
@@ -69,12 +69,6 @@ impl Context {
         self.entity(&position_key(name))
             .set_value(&Position { waiting: position.waiting + 1, ..position })
             .await
-    }
-
-    /// Fails the turn if the name is invalid, or if a leader with an older program would not wake the signal's waits.
-    pub(super) fn check_signal(&mut self, name: &str) -> Result<(), AgentError> {
-        self.check_promise_name(name)?;
-        workflows_of(&*self.live_view(), "signals").map(drop).map_err(|failure| self.fail(failure))
     }
 
     /// Removes the first value from a signal's queue, and returns its item.

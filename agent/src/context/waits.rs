@@ -31,7 +31,7 @@ impl Context {
     ///
     /// ```text
     /// let paid: TypedPromise<Payment> = ctx.promise_of("payment").await?;
-    /// ctx.run("ask", self.provider.ask(paid.id())).await?;
+    /// ctx.run_action(Action::new("ask", |_| self.provider.ask(paid.id()))).await?;
     /// let payment = ctx.wait_for(&paid, HOUR).await?;
     /// ```
     ///
@@ -239,7 +239,7 @@ impl Context {
         }
         sources.iter().try_for_each(|source| match source {
             Source::Named(name) => self.check_promise_name(name),
-            Source::Signal(name) => self.check_signal(name),
+            Source::Signal(name) => self.check_promise_name(name),
             Source::Own { .. } => Ok(()),
         })
     }

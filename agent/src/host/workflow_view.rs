@@ -1,4 +1,4 @@
-//! The part of a view that needs [`Feature::Overlap`](afdg_types::Feature::Overlap).
+//! The part of a view that long and overlapping workflows need.
 
 use super::{FirstWait, TurnFailure, WaitState};
 use afdg_types::{AgentError, steps::StepResult};

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The request and the turns, without batches.
+/// The request and the turns, without batches. Only read.
 const VERSION: u8 = 1;
-/// A [`Part`], followed by the other fields of [`Stored`]. Requires [`Feature::Overlap`](afdg_types::Feature::Overlap).
+/// A [`Part`], followed by the other fields of [`Stored`].
 const VERSION_WITH_NOTES: u8 = 2;
 const PIECE_VERSION: u8 = 1;
 const WHAT: &str = "the journal of a handler";
@@ -77,7 +77,7 @@ pub fn whole_journal(head: Bytes, read_note: ReadNote<'_>) -> Result<Bytes, Turn
         return Ok(head);
     }
     let (request, turns) = stored.load(read_note)?;
-    Stored { request: Some(request), turns: turns.into(), earlier: None, ..stored }.encode(true)
+    Stored { request: Some(request), turns: turns.into(), earlier: None, ..stored }.encode()
 }
 
 impl Stored {
@@ -95,18 +95,10 @@ impl Stored {
         Ok(Self { request, turns: joined(turns).collect(), overlaps, earlier })
     }
 
-    /// Returns the head. `has_notes` says that the cluster can read its newer version.
-    pub(super) fn encode(&self, has_notes: bool) -> Result<Bytes, TurnFailure> {
-        let is_plain = !has_notes && !self.overlaps && self.earlier.is_none();
-        let encoded = match &self.request {
-            Some(request) if is_plain && self.turns.iter().all(|turn| turn.batches.is_empty()) => {
-                encoding::encode(VERSION, &(request, &self.turns))
-            }
-            request => {
-                encoding::encode(VERSION_WITH_NOTES, &((request, self.split()), self.overlaps, self.earlier))
-            }
-        };
-        encoded.map_err(step_failure)
+    /// Returns the head.
+    pub(super) fn encode(&self) -> Result<Bytes, TurnFailure> {
+        let part = (&self.request, self.split());
+        encoding::encode(VERSION_WITH_NOTES, &(part, self.overlaps, self.earlier)).map_err(step_failure)
     }
 
     /// Returns the request and all turns.

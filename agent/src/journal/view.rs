@@ -121,9 +121,8 @@ impl TurnView for Journal {
         self.call_with(ordinal, key, self.live().call_until(ordinal, agent, method, request, until_ms)).await
     }
 
-    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+    async fn step(&self, step: Step) -> Result<Option<StepResult>, TurnFailure> {
         let key = match step {
-            Step::Run(name, _) => StepKey::Run(name.to_owned()),
             Step::Create(promise) => StepKey::Create(promise),
             Step::Wait(PromiseWait { promise, .. }) | Step::Check(promise) => StepKey::Wait(promise),
         };

@@ -179,8 +179,7 @@ impl Context {
             let text = "the cursor belongs to a list that was cleared or deleted since; start again without a cursor";
             return Err(AgentError::new(Code::OutOfRange, "CURSOR_OUT_OF_RANGE", text));
         }
-        let suffix = self.store.view().has_list_cursors().then(|| Cursor::suffix_of(head.generation));
-        Ok((first..head.length, suffix.unwrap_or_default()))
+        Ok((first..head.length, Cursor::suffix_of(head.generation)))
     }
 }
 

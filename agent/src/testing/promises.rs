@@ -250,11 +250,10 @@ impl TestGrid {
         &self,
         agent: &AgentRef,
         message_id: MessageId,
-        step: Step<'_>,
+        step: Step,
     ) -> Result<Option<StepResult>, TurnFailure> {
         let id = |number| PromiseId { agent: agent.clone(), message_id, number };
         let number = match step {
-            Step::Run(_, action) => return action.await.map(Some),
             Step::Create(number) | Step::Check(number) => number,
             Step::Wait(wait) => {
                 self.wait_for_promise(id(wait.promise), wait.timeout_ms).await;

@@ -139,7 +139,7 @@ impl TurnView for TestView {
         })
     }
 
-    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+    async fn step(&self, step: Step) -> Result<Option<StepResult>, TurnFailure> {
         let caller = self.caller_of_step()?;
         caller.grid.step(&caller.agent, caller.message_id, step).await
     }

@@ -37,7 +37,7 @@ async fn beyond_the_limit_the_message_ends_with_advice_whatever_the_handler_retu
     let grid = TestGrid::new([type_with(false, |ctx, _| {
         Box::pin(async move {
             for round in 0..=MESSAGE_STEPS_MAX {
-                let _ = ctx.run(&round.to_string(), async { Ok(()) }).await;
+                let _ = ctx.run_action(Action::new(round.to_string(), |_| async { Ok(()) })).await;
             }
             Ok("ignored".to_owned())
         })

@@ -1,7 +1,7 @@
 //! The rules for actions and promises, and the replay of a handler that has released its agent.
 
 use crate::{
-    AgentError, AgentType, Call, Context,
+    Action, AgentError, AgentType, Call, Context,
     host::{MethodDescription, TurnFailure, TypeDescription},
     native::{Handlers, Reply, decode, encode},
     testing::TestGrid,
@@ -38,7 +38,7 @@ impl Cases {
                     ctx.entity("list").push(&0).await?;
                     let length = ctx.entity("list").len().await?;
                     ctx.publish_json("lengths", &length)?;
-                    let outside = ctx.run(promise.id(), async { Ok(next()) }).await?;
+                    let outside = ctx.run_action(Action::new(promise.id(), |_| async { Ok(next()) })).await?;
                     let value = ctx.wait::<u8>(promise, MINUTE).await.ok();
                     seen.push((length, outside, value, ctx.now_ms() - start_ms));
                 }
@@ -46,11 +46,13 @@ impl Cases {
             }
             "same name" => {
                 for _ in 0..2 {
-                    let _ = ctx.run("a", async { Ok(()) }).await;
+                    let _ = ctx.run_action(Action::new("a", |_| async { Ok(()) })).await;
                 }
             }
-            "large" => drop(ctx.run("a", async { Ok("x".repeat(300_000)) }).await),
-            "dropped" => drop(ctx.run::<()>("a", std::future::pending()).now_or_never()),
+            "large" => drop(ctx.run_action(Action::new("a", |_| async { Ok("x".repeat(300_000)) })).await),
+            "dropped" => {
+                drop(ctx.run_action::<()>(Action::new("a", |_| std::future::pending())).now_or_never())
+            }
             _ => {
                 match (case, next() > 0) {
                     ("ends", true) => return Ok(String::new()),

@@ -3,7 +3,7 @@
 use super::{agent_type, turn};
 use crate::{
     Action, AgentError, Context, NamedPromise, NativeHost,
-    host::{AgentHost, FirstWait, Step, Turn, TurnFailure, TurnOutput, TurnView, WaitState},
+    host::{AgentHost, FirstWait, Step, TimedAction, Turn, TurnFailure, TurnOutput, TurnView, WaitState},
     native::{Handlers, Reply, encode},
     row::Row,
 };
@@ -48,11 +48,12 @@ impl TurnView for Recorder {
         Ok(request)
     }
 
-    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
-        match step {
-            Step::Run(_, action) => action.await.map(Some),
-            _ => Ok(None),
-        }
+    async fn step(&self, _: Step) -> Result<Option<StepResult>, TurnFailure> {
+        Ok(None)
+    }
+
+    async fn run_actions(&self, actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
+        futures::future::try_join_all(actions.into_iter().map(|action| action.run)).await
     }
 
     async fn wait_for_first(&self, _: &FirstWait) -> Result<WaitState, TurnFailure> {
@@ -115,7 +116,8 @@ impl Case {
             }
             "large journal" => {
                 for number in 0..17 {
-                    ctx.run(&number.to_string(), async { Ok("x".repeat(250_000)) }).await?;
+                    ctx.run_action(Action::new(number.to_string(), |_| async { Ok("x".repeat(250_000)) }))
+                        .await?;
                 }
                 ctx.sleep(MINUTE).await?;
             }

@@ -2,7 +2,7 @@
 
 use super::{Stored, outside::grid_of};
 use crate::{
-    AgentError, Call, Context,
+    Action, AgentError, Call, Context,
     declared::Declared,
     host::{ItemCheck, TurnFailure},
     item::{decode, encode},
@@ -365,9 +365,10 @@ async fn an_action_returns_its_value_or_fails_the_turn() {
     impl Handlers for Actions {
         async fn handle(&self, ctx: &mut Context, _: &str, _: bytes::Bytes) -> Result<Reply, TurnFailure> {
             let value = Internal::Struct { value: (IpAddr::from([1, 2, 3, 4]), Cents(7), Some(None::<u8>)) };
-            assert_eq!(ctx.run("a", async { Ok(value.clone()) }).await, Ok(value));
+            assert_eq!(ctx.run_action(Action::new("a", |_| async { Ok(value.clone()) })).await, Ok(value));
             // A handler that took this for a failed action would repeat the action.
-            let _ = ctx.run("b", async { Ok(Internal::Struct { value: 1_u128 }) }).await;
+            let _ =
+                ctx.run_action(Action::new("b", |_| async { Ok(Internal::Struct { value: 1_u128 }) })).await;
             Ok(native::encode(Ok(String::new())))
         }
     }

@@ -47,7 +47,7 @@ pub struct Registered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
     pub identity: Registered,
-    /// Distinguishes this registration from the node's other ones. 0 from a catalog with an earlier program.
+    /// Distinguishes this registration from the node's other ones.
     pub registered_ms: u64,
 }
 

@@ -19,6 +19,7 @@ use afdg_types::{
     apps::Apps,
     definitions::Definitions,
     holds::Holds,
+    limits::FORMAT_VERSION_MIN,
     shift::{Listing, Provenance, Shift},
     topics::Topics,
 };
@@ -33,7 +34,8 @@ pub struct Routes {
     /// `None` until the first table of a formed cluster has arrived.
     pub cluster_id: Option<ClusterId>,
     pub epoch: Epoch,
-    /// True once calls can succeed: regions are placed and each one with slots has had a leader.
+    /// True once calls can succeed: the cluster has reached the floor, regions are placed, and each one with slots has had a
+    /// leader.
     pub ready: bool,
     pub nodes: BTreeMap<NodeId, RouteNode>,
     pub regions: BTreeMap<RegionId, RouteRegion>,
@@ -206,7 +208,7 @@ impl Routes {
         let next = Routes {
             cluster_id: Some(ClusterId(table.cluster_id)),
             epoch: Epoch(table.epoch),
-            ready: table.ready,
+            ready: table.ready && table.format_version >= FORMAT_VERSION_MIN,
             nodes,
             regions,
             types,
@@ -411,7 +413,7 @@ mod tests {
             types_included: true,
             ready: true,
             settings: [("ids_kept_s".to_owned(), 90), ("unknown".to_owned(), 1)].into(),
-            format_version: 1,
+            format_version: FORMAT_VERSION_MIN,
             rules: Vec::new(),
             catalog: Vec::new(),
             programs: Vec::new(),

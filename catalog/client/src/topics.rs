@@ -32,19 +32,6 @@ impl CatalogClient {
         .boxed()
     }
 
-    /// Defines the topics of a backup in a cluster that never had others. Returns the epoch of the routes with them.
-    pub async fn restore_topics(
-        &self,
-        topics: TopicList,
-        actor: String,
-        reason: String,
-        within: Duration,
-    ) -> Result<Epoch, GridError> {
-        let request =
-            ChangeTopicsRequest { actor, reason, request_id: 0, change: Some(Change::Restore(topics)) };
-        Ok(Epoch(self.change_topics(request, within).await?.epoch))
-    }
-
     /// Restores the topics, subscriptions and indexes of a backup. Returns the epoch of the routes with them.
     pub async fn restore_definitions(
         &self,

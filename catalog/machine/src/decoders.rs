@@ -8,9 +8,10 @@ use crate::{
     RestoreDefinitions, Revival, SplitRegion, StartShift, TopicChange,
 };
 use afdg_types::{
-    ClusterId, Feature, IndexId, NodeId, RegionId, Slot, SubscriptionId, TopicId,
+    ClusterId, IndexId, NodeId, RegionId, Slot, SubscriptionId, TopicId,
     definitions::{DefinitionChange, Definitions},
     indexes::Index,
+    limits::FORMAT_VERSION_MIN,
     subscriptions::{Subscription, SubscriptionMode},
     topic_options::Cleanup,
     topics::{Topic, TopicLimits, Topics},
@@ -54,7 +55,20 @@ pub fn command(data: &[u8]) {
 
 /// Asserts that every command of shifts keeps the invariants of a running cluster, and that the rows restore the result.
 pub fn shift_command(data: &[u8]) {
-    if Command::decode(data).is_ok_and(|command| command.format_version() == Feature::Shifts.version()) {
+    if matches!(
+        Command::decode(data),
+        Ok(Command::PlacePerNode(_)
+            | Command::SplitRegion(_)
+            | Command::MergeRegion(_)
+            | Command::AddRegions(_)
+            | Command::DissolveRegions(_)
+            | Command::KeepRegions(_)
+            | Command::RemoveRegion(_)
+            | Command::StartShift(_)
+            | Command::EndShift(_)
+            | Command::FindRegions(_)
+            | Command::AssignSlots(_))
+    ) {
         apply_to_each(data, &*SHIFTING);
     }
 }
@@ -201,13 +215,13 @@ fn commands_until_shift() -> Vec<Command> {
                 descriptors: Bytes::from_static(b"d"),
                 methods: Vec::new(),
             }],
-            format_version: Feature::Shifts.version(),
+            format_version: FORMAT_VERSION_MIN,
             at_ms,
             reached: true,
         })
     }));
     commands.extend([
-        Command::RaiseFormat(RaiseFormat { version: Feature::Shifts.version(), at_ms }),
+        Command::RaiseFormat(RaiseFormat { version: FORMAT_VERSION_MIN, at_ms }),
         Command::PlacePerNode(PlacePerNode { nodes_min: 3, at_ms }),
         Command::AddRegions(AddRegions { count: 1, avoid: Vec::new(), reason: "why".to_owned(), at_ms }),
     ]);

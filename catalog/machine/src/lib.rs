@@ -17,6 +17,7 @@ mod copy;
 #[doc(hidden)]
 pub mod decoders;
 mod definitions;
+mod earlier;
 mod invariants;
 pub mod limits;
 mod machine;

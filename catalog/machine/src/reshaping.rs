@@ -19,7 +19,7 @@ pub use repair::Copies;
 pub use steps::Obstacle;
 
 use crate::{CatalogState, Refusal, Region, limits::REGIONS_MAX};
-use afdg_types::{Feature, RegionId, SlotSet, shift::Shift};
+use afdg_types::{RegionId, SlotSet, shift::Shift};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -199,7 +199,7 @@ impl CatalogState {
     /// Fails unless regions may be split and merged.
     pub(crate) fn check_shifts(&self) -> Result<(), Refusal> {
         let version = self.formed()?.format_version;
-        if !Feature::Shifts.is_in(version) {
+        if !self.has_shifts() {
             return Err(Refusal::FormatNotReady { version });
         }
         if self.reshaping.is_unverified { Err(Refusal::Unverified) } else { Ok(()) }

@@ -11,7 +11,7 @@
 //! | `shifts` | the shifts in progress; absent until the first shift |
 //! | `interrupted` | the numbers of the interrupted shifts; absent until the first one |
 //! | `reshaping` | unfinished splits and merges, and their counters; absent until the first one |
-//! | `provenance` | how the regions have got their slots; absent until the first shift in format version 13 |
+//! | `provenance` | how the regions have got their slots; absent until the first shift that records it |
 //! | `drains` | the drained nodes; absent until the first drain |
 //! | `type/` and the type's name | one agent type |
 //! | `limits/` and the type's name | the type's name, and the limits that were set for it |

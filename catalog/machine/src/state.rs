@@ -7,6 +7,7 @@ use afdg_types::{
     apps::Apps,
     definitions::Definitions,
     holds::Holds,
+    limits::FORMAT_VERSION_MIN,
     shift::{Provenance, Shift},
     topics::Topics,
 };
@@ -55,7 +56,7 @@ pub struct CatalogState {
     pub interrupted: BTreeSet<u64>,
     #[serde(skip)]
     pub reshaping: Reshaping,
-    /// Empty before format version 13. A region without an entry has the default.
+    /// A region without an entry has the default.
     #[serde(skip)]
     pub provenance: BTreeMap<RegionId, Provenance>,
     /// Nodes that must not hold replicas, with the time when their drain began.
@@ -273,6 +274,11 @@ impl CatalogState {
     /// Returns the version of the replicated formats that all servers can read, or 0 if the cluster is not formed yet.
     pub fn format_version(&self) -> u32 {
         self.cluster.as_ref().map_or(0, |cluster| cluster.format_version)
+    }
+
+    /// Returns `true` until the cluster has [`FORMAT_VERSION_MIN`]. Meanwhile, it serves nothing.
+    pub fn is_below_floor(&self) -> bool {
+        self.format_version() < FORMAT_VERSION_MIN
     }
 
     /// Returns `true` if the cluster's format version has `feature`.

@@ -10,7 +10,7 @@ use afdg_proto::pb::internal::{
 use afdg_runtime::Clock;
 use afdg_types::{
     GridError, Reason,
-    apps::{AppChange, Apps, check_format_version},
+    apps::{AppChange, Apps},
 };
 
 impl Core {
@@ -45,14 +45,12 @@ impl Core {
     pub(super) async fn read_apps(&self, request: ReadAppsRequest) -> Result<ReadAppsResponse, GridError> {
         self.confirm_lead().await?;
         let state = self.state();
-        check_format_version(state.format_version())?;
         let backup = request.for_backup.then(|| for_backup(&state)).transpose()?.flatten();
         Ok(ReadAppsResponse { apps: encode(&state.apps)?, backup })
     }
 
     /// Returns the encoded apps after the command.
     async fn propose_for_apps(&self, command: &Command) -> Result<bytes::Bytes, GridError> {
-        check_format_version(self.state().format_version())?;
         match self.propose(command).await? {
             Reply::AppsChanged(apps) => encode(&apps),
             reply => Err(GridError::new(Reason::Internal, format!("a change of apps ended as {reply:?}"))),

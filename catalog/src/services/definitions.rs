@@ -14,7 +14,7 @@ use afdg_proto::{
 use afdg_runtime::Clock;
 use afdg_types::{
     GridError, Reason,
-    definitions::{DefinitionChange, Definitions, check_definitions_version},
+    definitions::{DefinitionChange, Definitions},
     topics::{Topic, Topics},
 };
 use std::collections::BTreeMap;
@@ -28,7 +28,6 @@ impl Core {
         let change =
             DefinitionChange::decode(&change).map_err(|error| GridError::malformed("change", error))?;
         self.confirm_lead().await?;
-        check_definitions_version("subscriptions and indexes", self.state().format_version())?;
         let command = ChangeDefinitions { actor, reason, change, at_ms: self.clock.now_ms() };
         match self.propose(&Command::ChangeDefinitions(command)).await? {
             Reply::DefinitionsChanged(changed) => Ok(ChangeDefinitionsResponse {

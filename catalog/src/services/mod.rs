@@ -33,7 +33,7 @@ use crate::{
     refusal::{not_leader, of_refusal, of_write_error},
     soft::Soft,
 };
-use afdg_catalog_machine::{CatalogState, Command, Outcome, Refusal, Reply};
+use afdg_catalog_machine::{CatalogState, Command, FIRST_FORMAT_VERSION, Outcome, Refusal, Reply};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{Addresses, DiskSpace, Lead};
 use afdg_runtime::{Clock, ClusterClock, World};
@@ -118,9 +118,15 @@ impl Core {
     }
 
     async fn propose(&self, command: &Command) -> Result<Reply, GridError> {
-        let version = self.state().format_version();
-        if command.format_version() > version.max(1) {
-            return Err(self.refused(&Refusal::FormatNotReady { version }));
+        let state = self.state();
+        let version = state.format_version();
+        if command.format_version() > version.max(FIRST_FORMAT_VERSION) {
+            return Err(match state.is_below_floor() {
+                true => {
+                    GridError::new(Reason::NotReady, "the cluster waits for its servers; see 'afdg status'")
+                }
+                false => self.refused(&Refusal::FormatNotReady { version }),
+            });
         }
         let bytes = command.encode().map_err(|error| GridError::new(Reason::Internal, error.to_string()))?;
         if bytes.len() > COMMAND_BYTES_MAX {

@@ -25,7 +25,9 @@ use afdg_proto::{
     status::of_grid_error,
     versions::versions_from_wire,
 };
-use afdg_types::{ClusterId, Feature, GridError, NodeId, ProgramVersions, Reason, RegionId, Remote, Term};
+use afdg_types::{
+    ClusterId, GridError, NodeId, ProgramVersions, Reason, RegionId, Remote, Term, limits::FORMAT_VERSION_MIN,
+};
 use futures::Stream;
 use parking_lot::Mutex;
 use std::{
@@ -226,8 +228,7 @@ impl NodesService {
     /// Stores the versions that a node has reported, if they have changed. After a failure, the next heartbeat tries again.
     async fn store_versions(&self, node: NodeId, versions: ProgramVersions) {
         let (state, set) = (self.core.state(), SetNodeVersions { node, versions });
-        if state.has(Feature::TypeVersions)
-            && state.versions.get(&node).is_none_or(|known| **known != set.versions)
+        if state.versions.get(&node).is_none_or(|known| **known != set.versions)
             && state.nodes.get(&node).is_some_and(|node| set.fits(node))
             && let Err(error) = self.core.propose(&Command::SetNodeVersions(set)).await
         {
@@ -377,6 +378,10 @@ impl Catalog for NodesService {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingTable, Status>> + Send>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        if request.get_ref().format_version < FORMAT_VERSION_MIN {
+            let text = "this server's program is too old for the cluster: start it with a newer one";
+            return Err(of_grid_error(&GridError::new(Reason::WrongCluster, text)));
+        }
         let Ok(permit) = Arc::clone(&self.watchers).try_acquire_owned() else {
             let message = format!("this catalog server has {WATCHERS_MAX} watchers already");
             let error = GridError::new(Reason::Overloaded, message).retry_after_ms(1_000);
@@ -388,7 +393,6 @@ impl Catalog for NodesService {
             sent: None,
             core: Arc::clone(&self.core),
             draining: self.draining.clone(),
-            format_version: request.get_ref().format_version,
             _permit: permit,
         };
         // The transport pulls tables. A slow watcher causes no work, and gets the latest table next.
@@ -411,8 +415,6 @@ struct Watcher {
     sent: Option<Arc<Published>>,
     core: Arc<Core>,
     draining: CancellationToken,
-    /// Newest format version that the watcher knows.
-    format_version: u32,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -436,10 +438,6 @@ impl Watcher {
             return Err(GridError::new(Reason::NoLeader, text));
         }
         let published = Arc::clone(&self.published.borrow_and_update());
-        if !Feature::AccessRules.is_in(self.format_version) && !published.table.rules.is_empty() {
-            let text = "there are access rules, which this server's program does not know: start it with a newer one";
-            return Err(GridError::new(Reason::WrongCluster, text));
-        }
         let table = published.for_watcher(self.sent.as_deref());
         self.sent = Some(published);
         let is_of_removed_server =

@@ -4,6 +4,7 @@
 use super::{Core, cluster::ClusterView};
 use crate::{
     announce::disk_report,
+    format::floor_problem,
     node_names::{label, name_peers},
     reach::data_of,
     time::SERVER_SILENT,
@@ -11,7 +12,7 @@ use crate::{
 use afdg_catalog_machine::{Conditions, Node, NodeState};
 use afdg_proto::pb::internal::{DiskReport, FollowerReport};
 use afdg_runtime::{Apart, CLOCK_OFF_MS_MAX};
-use afdg_types::{Feature, NodeId, RegionId};
+use afdg_types::{NodeId, RegionId};
 use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
@@ -66,7 +67,7 @@ impl ClusterView {
 }
 
 impl Core {
-    /// Describes the cluster's problems: first a restore and shifts, then those of catalog servers, the `lags` of routing
+    /// Describes the cluster's problems: first old programs, a restore and shifts, then those of catalog servers, the `lags` of routing
     /// tables, and those of region nodes and of replicas. Returns at most [`PROBLEMS_MAX`] descriptions.
     pub(super) fn problems(
         &self,
@@ -84,8 +85,9 @@ impl Core {
         let node_problems = nodes.flat_map(|(id, node)| problems_of_node(cluster, *id, node));
         let regions = cluster.state.regions.keys();
         let replica_problems = regions.flat_map(|region| problems_of_replicas(cluster, *region));
-        let problems = restore_problem(cluster)
+        let problems = floor_problem(&cluster.state, &cluster.soft)
             .into_iter()
+            .chain(restore_problem(cluster))
             .chain(cluster.shift_problems())
             .chain(server_problems)
             .chain(self.problems_of_outsiders(cluster))
@@ -154,9 +156,8 @@ fn problems_of_node(cluster: &ClusterView, id: NodeId, node: &Node) -> Vec<Strin
             Some(_) => "its checkpoints are behind, or its rows are being copied",
             None => "it has no leader",
         };
-        let advice = if cluster.state.has(Feature::CarriedEntries) { "" } else { "; after 'afdg cluster upgrade', that does no harm" };
         Some(format!(
-            "{name} refuses writes, because its log has {} MiB. Region {region} keeps the oldest entries: {why}{advice}",
+            "{name} refuses writes, because its log has {} MiB. Region {region} keeps the oldest entries: {why}",
             seen.wal_bytes / MIB
         ))
     });

@@ -9,7 +9,7 @@ use afdg_catalog_machine::{
     CatalogState, Command, NodeState, RecoverRegion, Refusal, RepairSlots, RequestedBy,
 };
 use afdg_proto::pb::admin::{KnownReplica, RecoverRegionRequest, RecoverRegionResponse};
-use afdg_types::{Feature, GridError, NodeId, Reason, RegionId, topics::PartitionId};
+use afdg_types::{GridError, NodeId, Reason, RegionId, topics::PartitionId};
 use std::collections::BTreeSet;
 
 impl Core {
@@ -22,9 +22,6 @@ impl Core {
         let is_of_slots = request.region == 0 && request.accept_loss;
         if !is_of_slots && !state.regions.contains_key(&region) {
             return Err(self.refused(&Refusal::UnknownRegion { region }));
-        }
-        if is_of_slots && !state.has(Feature::Provenance) {
-            return Err(self.refused(&Refusal::FormatNotReady { version: state.format_version() }));
         }
         // A new leader of the catalog has not heard all nodes.
         if cluster.since(cluster.soft.since) <= self.lease {
@@ -82,7 +79,7 @@ impl Core {
             lost_slots: slots_to_wire(emptied.ranges()),
             replicas: cluster.known_replicas(region, survivors().map(|(node, _)| node), newest),
             topics: topics_of(state, region),
-            skips_offsets: state.has(Feature::SkippedOffsets),
+            skips_offsets: true,
         };
         if dry_run {
             return Ok(response);
@@ -98,9 +95,6 @@ impl Core {
         if let Some(loss) = loss.filter(|_| !accept_loss) {
             let text = format!("{loss} Start a node that has a replica, or add --accept-loss");
             return Err(GridError::new(Reason::InvalidRequest, text));
-        }
-        if !is_listed(from) && !state.has(Feature::Provenance) {
-            return Err(self.refused(&Refusal::FormatNotReady { version: state.format_version() }));
         }
         let at_ms = self.world.clock.now_ms();
         self.propose(&Command::RecoverRegion(RecoverRegion { region, from, actor, reason, at_ms })).await?;

@@ -13,11 +13,11 @@ use afdg_proto::{
             ReadTopicsResponse, change_topics_request::Change,
         },
     },
-    topics::{cleanup_from_wire, topic_from_wire, topic_to_wire, topics_from_wire, topics_to_wire},
+    topics::{cleanup_from_wire, topic_from_wire, topic_to_wire, topics_to_wire},
 };
 use afdg_runtime::Clock;
 use afdg_types::{
-    Feature, GridError, TopicId,
+    GridError, TopicId,
     topics::{TOPIC_PARTITIONS_MAX, Topic},
 };
 use bytes::Bytes;
@@ -42,7 +42,6 @@ impl Core {
                 TopicChange::update(name, partitions, limits, options)
             }
             Change::Delete(name) => TopicChange::Delete { name },
-            Change::Restore(topics) => TopicChange::restore(topics_from_wire(topics)?),
             Change::Properties(PropertyChanges { topic, set, removed }) => {
                 let set = set.into_iter().map(|(name, value)| (name, Some(value)));
                 let changes = removed.into_iter().map(|name| (name, None)).chain(set).collect();
@@ -96,12 +95,5 @@ fn options_change(wire: admin::TopicOptions) -> OptionsChange {
 
 /// Returns the number of partitions to propose if a request names none: one for each unit of the cluster.
 fn default_partitions(state: &CatalogState) -> u32 {
-    let Some(cluster) = &state.cluster else { return 0 };
-    // 0 has the same effect then. An older server proposes it, and a repeated request must become the same command.
-    if !Feature::Shifts.is_in(cluster.format_version)
-        && state.regions.len() == usize::from(cluster.regions_wanted)
-    {
-        return 0;
-    }
-    TOPIC_PARTITIONS_MAX.min(cluster.regions_wanted.into())
+    state.cluster.as_ref().map_or(0, |cluster| TOPIC_PARTITIONS_MAX.min(cluster.regions_wanted.into()))
 }

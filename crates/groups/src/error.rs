@@ -41,7 +41,7 @@ pub enum GroupError {
     OffsetMetadataTooLarge,
     #[error(
         "a group has at most {OFFSETS_MAX} offsets with {GROUP_OFFSET_METADATA_BYTES_MAX} bytes of metadata; use \
-         several groups, or finish the upgrade: nodes without format version 10 allow 8192 offsets with 1 MiB"
+         several groups"
     )]
     TooManyOffsets,
     #[error("the group has members, which would overwrite the new offsets; run `afdg group pause` first")]

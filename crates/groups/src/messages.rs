@@ -71,7 +71,7 @@ pub struct Synced {
 /// The position of a group in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// Offset of the next record to process. Kafka's clients also commit negative numbers, which need format version 10.
+    /// Offset of the next record to process. Kafka's clients also commit negative numbers.
     pub offset: i64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub metadata: String,

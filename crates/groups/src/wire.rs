@@ -37,7 +37,7 @@ pub enum Change {
     Touch,
     /// Applies the timeouts that are due, as every other change does too.
     Tick,
-    /// Returns the names of the topics whose offsets stay, because a member subscribes. Needs format version 10.
+    /// Returns the names of the topics whose offsets stay, because a member subscribes.
     DeleteOffsets(Vec<OffsetDeletion>),
 }
 
@@ -48,11 +48,11 @@ pub enum Query {
     Joined(Ticket),
     /// Returns the [`Progress`] towards [`Synced`](crate::Synced).
     Synced { member: MemberRef, generation: i32, wait: u64 },
-    /// Returns the [`Positions`] in one topic, or in all, without negative offsets, which older servers can't read.
+    /// Returns the [`Positions`] in one topic, or in all, without negative offsets.
     Positions(Option<TopicId>),
     /// Returns a [`Description`](crate::Description).
     Describe,
-    /// Returns the [`Positions`] in these topics, or in all, as far as they fit. Needs format version 10.
+    /// Returns the [`Positions`] in these topics, or in all, as far as they fit.
     Page(Option<Vec<TopicId>>),
 }
 

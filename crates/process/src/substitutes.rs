@@ -2,19 +2,16 @@
 
 use crate::{Settings, SettingsError, environment::TEST_FORMAT_VERSION};
 use afdg_replication::Substitutes;
-use afdg_types::limits::FORMAT_VERSION;
-
-/// The oldest format version that a test needs.
-const OLDEST_IMITATED: u32 = 13;
+use afdg_types::limits::{FORMAT_VERSION, FORMAT_VERSION_MIN};
 
 /// Reads the substitutes from the environment. The settings file can't contain any.
 pub fn substitutes(settings: &mut Settings<'_>) -> Result<Substitutes, SettingsError> {
     let Some(text) = settings.variable(TEST_FORMAT_VERSION) else { return Ok(Substitutes::default()) };
     let Some(format_version) =
-        text.parse().ok().filter(|given| (OLDEST_IMITATED..=FORMAT_VERSION).contains(given))
+        text.parse().ok().filter(|given| (FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(given))
     else {
         return Err(SettingsError(format!(
-            "{TEST_FORMAT_VERSION} must be from {OLDEST_IMITATED} to {FORMAT_VERSION}; got {text:?}"
+            "{TEST_FORMAT_VERSION} must be from {FORMAT_VERSION_MIN} to {FORMAT_VERSION}; got {text:?}"
         )));
     };
     settings.note("format_version", text, format!("environment {TEST_FORMAT_VERSION}"));

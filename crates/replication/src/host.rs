@@ -107,7 +107,6 @@ struct Shared {
     compaction: Arc<CompactionStatus>,
     heartbeats: HeartbeatTimer,
     expects_old_copies: AtomicBool,
-    may_carry: AtomicBool,
 }
 
 impl ReplicaHost {
@@ -147,7 +146,6 @@ impl ReplicaHost {
                 compaction: Arc::default(),
                 heartbeats: HeartbeatTimer::default(),
                 expects_old_copies: AtomicBool::new(false),
-                may_carry: AtomicBool::new(false),
                 config,
             };
             let host = Self { shared: Arc::new(shared) };
@@ -168,8 +166,7 @@ impl ReplicaHost {
             // An abandoned copy would keep the log of its group from being purged.
             let discard_copies = || shared.peers.copies.discard_idle();
             let (disk, status) = (shared.config.disk_space.clone(), Arc::clone(&shared.compaction));
-            let cleaner =
-                LogCleaner::new(&shared.logs, shared.storage.store().1, disk.clone(), &shared.may_carry);
+            let cleaner = LogCleaner::new(&shared.logs, shared.storage.store().1, disk.clone());
             let compactor = Compactor::new(shared.storage.store(), disk, status);
             shared
                 .checkpoints
@@ -261,16 +258,6 @@ impl ReplicaHost {
     /// Limits the rate at which this server sends copies of its rows to others.
     pub fn set_copy_rate(&self, bytes_per_s: u64) {
         self.shared.peers.copies.set_rate(bytes_per_s);
-    }
-
-    /// Lets a compaction move the rows to a folder in which programs before format version 8 don't find them.
-    pub fn allow_copies_of_rows(&self) {
-        self.shared.compaction.may_copy.store(true, Relaxed);
-    }
-
-    /// Lets the log write old entries again, in a form that programs before format version 14 can't read.
-    pub fn allow_carried_entries(&self) {
-        self.shared.may_carry.store(true, Relaxed);
     }
 
     /// Returns `true` if the log is so long that the groups which this server leads take no writes.

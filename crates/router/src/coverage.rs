@@ -28,7 +28,6 @@ const REGIONS_AT_ONCE: usize = 64;
 
 /// An answer that states the slots for which it is complete.
 pub trait Covering {
-    /// Returns `None` for the answer of an earlier node. No slot shifts while there is one, so it covers what was asked.
     fn covered(&self) -> Option<&Coverage>;
 }
 
@@ -156,7 +155,7 @@ where
         let error = match until_answered(router, course, deadline, ask, report).await {
             Ok(answered) => {
                 let stated = answered.answer.covered().map(|covered| slots_from_wire(&covered.slots));
-                let covered = stated.map_or_else(|| slots.clone(), |stated| stated.intersection(&slots));
+                let covered = stated.unwrap_or_default().intersection(&slots);
                 if !covered.is_empty() || Instant::now() < deadline {
                     let (rest, answer) = (slots.difference(&covered), Ok((answered.node, answered.answer)));
                     return (Part { region: answered.region, slots: covered, answer }, rest);

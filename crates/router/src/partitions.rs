@@ -9,7 +9,6 @@ use afdg_records::Batch;
 use afdg_types::{
     CallError, GridError, Reason, RegionId, SkippedOffsets, Slot,
     segments::DELETE_RECORDS_METHOD,
-    topic_options::check_options_version,
     topics::{APPEND_METHOD, PartitionId, READ_WAIT_MS_MAX, REGION_PARTITIONS_MAX},
 };
 use bytes::{Buf, Bytes};
@@ -36,7 +35,7 @@ pub enum Start {
     Offset(u64),
     /// The first record whose time in milliseconds since the Unix epoch is at least this. The end if there is none.
     Time(i64),
-    /// The first record with the latest time. The end if there is none. Needs format version 10.
+    /// The first record with the latest time. The end if there is none.
     LatestTime,
 }
 
@@ -54,8 +53,7 @@ pub struct ReadLimits {
     /// The first batch from each region is returned even if it exceeds this limit or that of its partition.
     /// The regions share it in proportion to the limits of their partitions.
     ///
-    /// With 0, the read waits for any record. It then returns only batches that fit the limit of their partition, which
-    /// must be 0 before format version 10.
+    /// With 0, the read waits for any record. It then returns only batches that fit the limit of their partition.
     pub bytes_max: u32,
     /// The wait ends once this many bytes are available, at least 1, or a partition has an error.
     pub bytes_min: u32,
@@ -118,15 +116,13 @@ impl Router {
     /// Deletes the records before an offset, or all records. Returns the partition's new first offset.
     ///
     /// # Errors
-    /// Those of a call, `UNKNOWN_TOPIC`, `OFFSET_OUT_OF_RANGE` for an offset beyond the end, and `INVALID_REQUEST` if the
-    /// cluster's format version is too old.
+    /// Those of a call, `UNKNOWN_TOPIC`, and `OFFSET_OUT_OF_RANGE` for an offset beyond the end.
     pub async fn delete_records(
         &self,
         partition: PartitionId,
         before: Option<u64>,
         deadline: Instant,
     ) -> Result<u64, GridError> {
-        check_options_version("deleting records", self.routes().format_version)?;
         let request = Bytes::copy_from_slice(&before.unwrap_or(u64::MAX).to_be_bytes());
         let mut reply = self.call_partition(partition, DELETE_RECORDS_METHOD, request, deadline).await?;
         reply.try_get_u64().map_err(internal)

@@ -22,7 +22,7 @@ use afdg_types::{
     limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
     named_limits::LIMIT_TYPE,
     shares::Holder,
-    topics::{check_format_version, is_system_type},
+    topics::is_system_type,
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -331,10 +331,8 @@ impl Inner {
     async fn table_with_type(&self, agent_type: &str, until: Instant) -> Result<Arc<Table>, GridError> {
         let mut table = self.table();
         loop {
-            if is_system_type(agent_type) && table.routes.ready {
-                return check_format_version(table.routes.format_version).map(|()| table);
-            }
-            if table.routes.types.contains_key(agent_type) {
+            if table.routes.types.contains_key(agent_type) || is_system_type(agent_type) && table.routes.ready
+            {
                 return Ok(table);
             }
             if table.routes.ready {

@@ -9,7 +9,7 @@ use afdg_proto::{
     shifts::slots_to_wire,
 };
 use afdg_region_client::RegionClient;
-use afdg_types::{CallError, FailedAttempts, Reason, RegionId, SlotSet};
+use afdg_types::{CallError, FailedAttempts, RegionId, SlotSet};
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use prost::Message;
 use tokio::time::Instant;
@@ -71,15 +71,9 @@ impl Router {
             let (all, mut texts, mut too_large) = (SlotSet::all(), Vec::new(), 0);
             let mut parts = ask_slots(self, &all, move || until, &ask);
             while let Some(part) = parts.next().await {
-                match part.answer {
-                    Ok((_, saved)) => {
-                        texts.extend(saved.texts);
-                        too_large += saved.too_large;
-                    }
-                    // An earlier node can't tell, and the check of the deployment that updates it must still work.
-                    Err(CallError::Grid(error)) if error.reason == Reason::UnknownMethod => {}
-                    Err(error) => return Err(error),
-                }
+                let (_, saved) = part.answer?;
+                texts.extend(saved.texts);
+                too_large += saved.too_large;
             }
             Ok((texts, too_large))
         }

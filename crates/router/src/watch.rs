@@ -6,7 +6,7 @@ use afdg_types::{AgentRef, CallError, Control, GridError, Reason, Slot};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
 
-/// A node of an earlier version takes a watch for a call. It refuses this method, which no type can have.
+/// No type can have this method.
 const WATCH_METHOD: &str = "$watch";
 
 impl Router {

@@ -62,7 +62,7 @@ fn routes(epoch: u64, region: u64, addresses: &[String], leader: u64) -> Routes 
     let table = RoutingTable {
         settings: Default::default(),
         holds: Default::default(),
-        format_version: 1,
+        format_version: afdg_types::limits::FORMAT_VERSION_MIN,
         rules: Vec::new(),
         cluster_id: "test".to_owned(),
         epoch,

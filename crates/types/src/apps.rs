@@ -12,7 +12,7 @@ pub use layer::{
 };
 
 use crate::{
-    Feature, GridError, Reason,
+    GridError, Reason,
     encoding::{self, DecodeError, EncodeError},
     limits::APP_NAME_BYTES_MAX,
 };
@@ -177,17 +177,6 @@ pub fn check_app_name(name: &str) -> Result<(), GridError> {
          and '_'; got {shown:?}"
     );
     Err(GridError::malformed("app", text))
-}
-
-pub fn check_format_version(version: u32) -> Result<(), GridError> {
-    if Feature::Apps.is_in(version) {
-        return Ok(());
-    }
-    let needed = Feature::Apps.version();
-    let text = format!(
-        "apps need format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`"
-    );
-    Err(GridError::new(Reason::InvalidRequest, text))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! servers with the routing table.
 
 use crate::{
-    Feature, LimitFacts, LimitOutOfRange, MessageIdKind, UnknownLimit, limits,
+    LimitFacts, LimitOutOfRange, MessageIdKind, UnknownLimit, limits,
     type_limits::{facts, parse_name},
 };
 use serde::{Deserialize, Serialize};
@@ -29,15 +29,6 @@ impl ClusterSetting {
         Self::MoveRate,
         Self::RegionsPerNode,
     ];
-
-    /// Returns the first format version of the cluster in which the setting exists.
-    pub const fn format_version(self) -> u32 {
-        match self {
-            Self::RouterIdsKept | Self::IdsKept => 1,
-            Self::ReplaceAfter | Self::MovesMax | Self::MoveRate => Feature::Moves.version(),
-            Self::RegionsPerNode => Feature::Shifts.version(),
-        }
-    }
 
     pub const fn facts(self) -> LimitFacts {
         match self {

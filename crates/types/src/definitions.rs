@@ -1,7 +1,7 @@
 //! The subscriptions and indexes of a cluster. The catalog stores them, and each region keeps a copy in its rows.
 
 use crate::{
-    Feature, GridError, IndexId, Reason, SubscriptionId, TopicId,
+    IndexId, SubscriptionId, TopicId,
     encoding::{self, DecodeError, EncodeError},
     indexes::Index,
     subscriptions::Subscription,
@@ -31,7 +31,7 @@ pub struct Definitions {
 /// For each subscription and partition, the offset below which records have had their effects before a rebuild.
 pub type Replayed = BTreeMap<SubscriptionId, BTreeMap<u32, u64>>;
 
-/// The state of subscriptions that needs format version 15. It has its own row, so that the encoding of earlier commands
+/// Further state of subscriptions. It has its own row, so that the encoding of earlier commands
 /// and rows does not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Additions {
@@ -129,13 +129,6 @@ pub enum DefinitionChange {
 }
 
 impl DefinitionChange {
-    /// Returns the format version that the cluster needs before this change may be proposed.
-    pub fn format_version(&self) -> u32 {
-        let feature =
-            if matches!(self, Self::SetReplayed(_)) { Feature::Replays } else { Feature::Definitions };
-        feature.version()
-    }
-
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         encoding::encode(VERSION, self)
     }
@@ -143,18 +136,6 @@ impl DefinitionChange {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         encoding::decode(VERSION, "a change of subscriptions or indexes", bytes)
     }
-}
-
-/// Checks that a cluster has [`Feature::Definitions`]. `what` is a plural, such as `indexes`.
-pub fn check_definitions_version(what: &str, version: u32) -> Result<(), GridError> {
-    if Feature::Definitions.is_in(version) {
-        return Ok(());
-    }
-    let text = format!(
-        "{what} need format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
-        needed = Feature::Definitions.version()
-    );
-    Err(GridError::new(Reason::InvalidRequest, text))
 }
 
 #[cfg(test)]

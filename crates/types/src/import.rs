@@ -30,8 +30,7 @@ pub enum ImportMode {
     Replace,
     /// The data remains. For agents that don't fit into one message.
     Append,
-    /// Nothing is written. The import is refused if the agent's type can't read its items. Earlier releases can't decode
-    /// this mode.
+    /// Nothing is written. The import is refused if the agent's type can't read its items.
     Check,
 }
 

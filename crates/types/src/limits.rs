@@ -93,7 +93,7 @@ pub const TURN_CALLS_KEPT_MAX: usize = 256;
 pub const TURN_ANSWERS_KEPT_BYTES_MAX: usize = 16 * 1024;
 /// Longest stored error text of a stuck turn. Longer texts are truncated.
 pub const STUCK_ERROR_BYTES_MAX: usize = 1_024;
-/// Longest name of an action of `Context::run`.
+/// Longest name of an action.
 pub const ACTION_NAME_BYTES_MAX: usize = 128;
 /// Maximum number of actions, promises and waits of one message.
 pub const MESSAGE_STEPS_MAX: usize = 25_000;
@@ -204,6 +204,9 @@ pub const SERIES_INTERVALS: usize = 90;
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
 pub const FORMAT_VERSION: u32 = 21;
+/// The *floor*: the lowest format version at which a cluster serves, which is that of the last release. A cluster below it
+/// raises itself. Stored data of all versions can be read.
+pub const FORMAT_VERSION_MIN: u32 = 20;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.

@@ -4,8 +4,7 @@
 //! variants at the end, and change no others.
 
 use crate::{
-    AgentRef, Feature, GridError, MessageId, Reason, encoding, limits::ACTION_RESOURCE_NAME_BYTES_MAX,
-    tagged_agents,
+    AgentRef, GridError, MessageId, Reason, encoding, limits::ACTION_RESOURCE_NAME_BYTES_MAX, tagged_agents,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -117,18 +116,6 @@ pub fn check_name(name: &str) -> Result<(), GridError> {
 pub fn agent_of(name: &str) -> Result<AgentRef, GridError> {
     check_name(name)?;
     tagged_agents::agent_of(LIMIT_TYPE, name).map_err(|error| GridError::malformed("name", error))
-}
-
-/// Checks that a cluster has [`Feature::NamedLimits`].
-pub fn check_format_version(version: u32) -> Result<(), GridError> {
-    if Feature::NamedLimits.is_in(version) {
-        return Ok(());
-    }
-    let text = format!(
-        "named limits need format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
-        needed = Feature::NamedLimits.version()
-    );
-    Err(GridError::new(Reason::InvalidRequest, text))
 }
 
 pub fn encode(message: &impl Serialize) -> Result<Bytes, GridError> {

@@ -55,10 +55,8 @@ pub enum EventKind {
     /// A record. The name is the topic.
     Publish,
     /// The failed attempts of the action with this name, with the last error. The deadline is the time of the next attempt.
-    /// Requires [`Feature::Overlap`](crate::Feature::Overlap).
     Retry,
-    /// An action's wait for a permit of the limit with this name. Requires
-    /// [`Feature::NamedLimits`](crate::Feature::NamedLimits).
+    /// An action's wait for a permit of the limit with this name.
     Limit,
 }
 

@@ -1,6 +1,6 @@
 //! The options of a topic: compaction, the time of its records, and the size of its batches.
 
-use crate::{Feature, GridError, Reason, topics::BATCH_BYTES_MAX};
+use crate::topics::BATCH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 /// Default of [`TopicOptions::compact_after_ms`].
@@ -59,16 +59,4 @@ impl Default for TopicOptions {
             batch_bytes_max: BATCH_BYTES_MAX as u32,
         }
     }
-}
-
-/// Checks that a cluster with this format version offers `feature`, such as "compaction".
-pub fn check_options_version(feature: &str, version: u32) -> Result<(), GridError> {
-    if Feature::TopicOptions.is_in(version) {
-        return Ok(());
-    }
-    let text = format!(
-        "{feature} needs format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
-        needed = Feature::TopicOptions.version()
-    );
-    Err(GridError::new(Reason::InvalidRequest, text))
 }

@@ -4,8 +4,7 @@
 //! groups receive messages as agents of [system types](is_system_type).
 
 use crate::{
-    AgentRef, AgentRefError, Feature, GridError, Reason, SLOTS, Slot, ids::TopicId,
-    topic_options::TopicOptions,
+    AgentRef, AgentRefError, GridError, Reason, SLOTS, Slot, ids::TopicId, topic_options::TopicOptions,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -52,18 +51,6 @@ pub const GROUP_TYPE: &str = "afdg.internal.v1.Group";
 pub fn is_system_type(agent_type: &str) -> bool {
     [PARTITION_TYPE, GROUP_TYPE, crate::named_limits::LIMIT_TYPE, crate::apps::LAYER_TYPE]
         .contains(&agent_type)
-}
-
-/// Checks that a cluster with this format version can store topics and consumer groups.
-pub fn check_format_version(version: u32) -> Result<(), GridError> {
-    if Feature::Topics.is_in(version) {
-        return Ok(());
-    }
-    let text = format!(
-        "topics need format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
-        needed = Feature::Topics.version()
-    );
-    Err(GridError::new(Reason::InvalidRequest, text))
 }
 
 /// The definition of a topic. Its encoding is that of format version 7, so the catalog stores the later fields apart.

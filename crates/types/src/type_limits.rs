@@ -1,9 +1,6 @@
 //! Limits of one agent type, which can be changed at run time. [`crate::limits`] has all other limits.
 
-use crate::{
-    Feature,
-    limits::{self, LimitScale},
-};
+use crate::limits::{self, LimitScale};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -164,15 +161,6 @@ impl TypeLimit {
                 (0, 1024 * 1024 * 1024 * 1024),
                 "bytes of such messages of the type in one region; beyond it, the oldest are deleted early",
             ),
-        }
-    }
-
-    /// Returns the first [format version](limits::FORMAT_VERSION) in which the limit can be set.
-    pub const fn format_version(self) -> u32 {
-        match self {
-            Self::HistoryMessages => Feature::HistoryLimit.version(),
-            Self::WorkflowHistoryS | Self::WorkflowHistoryBytes => Feature::WorkflowHistory.version(),
-            _ => 1,
         }
     }
 

@@ -76,7 +76,7 @@ impl WaitEnd {
     }
 }
 
-/// The stored form of [`WaitEnd::TimedOut`] with [`Feature::PassedDeadlines`](crate::Feature::PassedDeadlines).
+/// The stored form of [`WaitEnd::TimedOut`] with its deadline.
 ///
 /// A later run of the handler may find several timeouts at once, and needs their deadlines to order them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
-//! An invoice that is paid through a provider outside of the grid. It uses `ctx.run` and `ctx.wait`.
+//! An invoice that is paid through a provider outside of the grid.
 
 use crate::{DAY, v1::*};
-use afdg_agent::{AgentError, AgentType, Context, async_trait};
+use afdg_agent::{Action, AgentError, AgentType, Context, async_trait};
 
 /// The client of a payment provider.
 #[async_trait]
@@ -15,7 +15,7 @@ pub trait Provider: Send + Sync + 'static {
 }
 
 pub fn invoice(provider: impl Provider) -> AgentType {
-    invoice_agent(Invoice { provider: Box::new(provider) })
+    invoice_agent(Invoice { provider: Box::new(provider) }).with_promise::<bool>("approval")
 }
 
 struct Invoice {
@@ -31,15 +31,17 @@ impl InvoiceAgent for Invoice {
         }
         ctx.entity("state").set_value("waiting").await?;
 
-        let approval = ctx.promise().await?;
-        ctx.run("ask-customer", self.provider.ask(approval.id())).await?;
-        if !ctx.wait(approval, 3 * DAY).await.unwrap_or(false) {
+        let approval = ctx.promise_of::<bool>("approval").await?;
+        ctx.run_action(Action::new("ask-customer", |_| self.provider.ask(approval.id()))).await?;
+        if ctx.wait_for(&approval, 3 * DAY).await != Ok(Some(true)) {
             ctx.entity("state").set_value("declined").await?;
             return Ok(Receipt::default());
         }
 
-        let key = ctx.idempotency_key("charge-card");
-        let charged = ctx.run("charge-card", async { self.provider.charge(&key, request.cents).await }).await;
+        let charge = Action::new("charge-card", |attempt| async move {
+            self.provider.charge(attempt.idempotency_key(), request.cents).await
+        });
+        let charged = ctx.run_action(charge).await;
         // A refusal would leave the state "waiting", which the wait has committed.
         ctx.entity("state").set_value(if charged.is_ok() { "paid" } else { "declined" }).await?;
         Ok(Receipt { id: charged.unwrap_or_default() })

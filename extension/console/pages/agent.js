@@ -151,7 +151,7 @@ function messageCell(message) {
 
 async function entityPage(agent, entity_prefix, page_token) {
   const request = { agent, entity_prefix, page_token, page_size: ENTITIES_PER_PAGE, items_max: ITEMS_MAX };
-  const { entities, is_paged, next_page_token: next } = await read("Agents/InspectAgent", request);
+  const { entities, next_page_token: next } = await read("Agents/InspectAgent", request);
   function items({ key, items_json, length }) {
     const shown = JSON.parse(items_json).length;
     const isCut = shown < Number(length);
@@ -172,9 +172,6 @@ async function entityPage(agent, entity_prefix, page_token) {
         Content: items,
       },
     ),
-    !is_paged &&
-      entities.length >= LISTED_MAX &&
-      notice("warn", "There may be more entities. The region's leader needs a newer version to list them."),
   ];
   return { content, next };
 }

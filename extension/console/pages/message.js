@@ -56,7 +56,7 @@ function describer(request) {
       method = message.method || method;
       return { ...found, message: { ...message, agent: message.agent || agent, method } };
     } catch (error) {
-      if (error.reason === "NOT_FOUND" && !error.isOutdated) return { error };
+      if (error.reason === "NOT_FOUND") return { error };
       throw error;
     }
   };

@@ -1,6 +1,6 @@
 //! The recent messages of agents and regions, from the regions' leaders.
 
-use crate::admin::region_questions::{bounded, is_outdated, region_deadline, unknown_token};
+use crate::admin::region_questions::{bounded, region_deadline, unknown_token};
 use afdg_proto::{
     pb::{
         admin::{
@@ -12,7 +12,7 @@ use afdg_proto::{
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Part, Router, ask_slot_leader, ask_slots};
-use afdg_types::{AgentRef, CallError, GridError, Reason, RegionId, Slot, SlotSet};
+use afdg_types::{AgentRef, CallError, GridError, RegionId, Slot, SlotSet};
 use futures::StreamExt;
 use std::{cmp::Reverse, collections::BTreeMap};
 use tokio::time::Instant;
@@ -31,17 +31,7 @@ pub(crate) async fn history(
         let ask = internal::ListHistoryRequest { region: region.0, agent: agent.to_string() };
         async move { node.list_history(ask, time).await }
     };
-    match ask_slot_leader(router, Slot::of(agent), until, ask).await {
-        Ok(answered) => Ok(answered.answer),
-        Err(error) if is_outdated(&error) => {
-            let region = router.region_of(agent).unwrap_or_default();
-            let text = format!(
-                "a node of region {region} runs an older version of AFDG, which keeps no history; update it"
-            );
-            Err(GridError::new(Reason::UnknownMethod, text).into())
-        }
-        Err(error) => Err(error),
-    }
+    Ok(ask_slot_leader(router, Slot::of(agent), until, ask).await?.answer)
 }
 
 /// Merges the rates and errors of all regions that answer.
@@ -76,10 +66,7 @@ pub(crate) async fn get(
                 errors.add(region, found.errors);
             }
             Err(_) if routes.regions.is_empty() => {}
-            Err(error) => {
-                all.silent_regions.push(region.0);
-                all.outdated_regions.extend(is_outdated(&error).then_some(region.0));
-            }
+            Err(_) => all.silent_regions.push(region.0),
         }
     }
     all.regions.sort_by(|a, b| {
@@ -88,7 +75,6 @@ pub(crate) async fn get(
     (all.errors, all.next_page_token) = errors.finish();
     all.silent_regions.sort_unstable();
     all.silent_regions.dedup();
-    all.outdated_regions.sort_unstable();
     Ok(all)
 }
 

@@ -1,11 +1,7 @@
 //! `afdg.admin.v1.Data`: the stored items of all agents of a type. Each page comes from the leader of one region.
 
 use crate::{
-    admin::{
-        cluster::time_for,
-        position::{PageToken, Start},
-        region_questions::{is_outdated, unknown_token},
-    },
+    admin::{cluster::time_for, position::Position, region_questions::unknown_token},
     caller::Caller,
 };
 use afdg_proto::{
@@ -75,17 +71,10 @@ async fn page(
             result
         }
     };
-    let found = match ask_slot_leader(&caller.router, Slot(slots.start), until, ask).await {
-        Ok(answered) => answered.answer,
-        Err(error) if is_outdated(&error) => {
-            let text = "the region nodes need a newer version of AFDG for this request";
-            return Err(GridError::new(Reason::UnknownMethod, text).into());
-        }
-        Err(error) => return Err(error),
-    };
+    let found = ask_slot_leader(&caller.router, Slot(slots.start), until, ask).await?.answer;
     let next_slot = found.next_slot.min(end_slot);
-    let token = PageToken { start: Start::Slot(Slot(next_slot as u16)), after: found.next.into() };
-    let next_page_token = if next_slot < end_slot { token.to_string() } else { String::new() };
+    let next_page_token =
+        Position::token(Position::at(next_slot, found.next).filter(|_| next_slot < end_slot));
     Ok(ReadAgentsResponse { parts: found.parts, next_page_token, next_slot })
 }
 
@@ -100,12 +89,8 @@ fn remaining(request: &ReadAgentsRequest) -> Result<(Range<u16>, Bytes), GridErr
     if request.page_token.is_empty() {
         return Ok((slots, Bytes::new()));
     }
-    match PageToken::parse(&request.page_token)? {
-        PageToken { start: Start::Slot(slot), after } if slots.contains(&slot.0) => {
-            Ok((slot.0..slots.end, after.into()))
-        }
-        _ => Err(unknown_token()),
-    }
+    let Position { slot, after } = Position::parse(&request.page_token)?;
+    if slots.contains(&slot.0) { Ok((slot.0..slots.end, after)) } else { Err(unknown_token()) }
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{Part, Router, ask_slots};
 use afdg_types::{
-    Feature, GridError, IndexId, Reason, RegionId, SlotSet,
-    definitions::{DefinitionChange, Definitions, check_definitions_version},
+    GridError, IndexId, Reason, RegionId, SlotSet,
+    definitions::{DefinitionChange, Definitions},
     indexes::Index,
 };
 use futures::StreamExt;
@@ -145,7 +145,6 @@ impl IndexesService {
     async fn index_of(&self, agent_type: &str, path: &str, until: Instant) -> Result<Index, GridError> {
         let path = Path::parse(path)?;
         self.router.agent_type(agent_type, until).await?;
-        check_definitions_version("indexes", self.router.routes().format_version)?;
         Ok(path.into_index(agent_type))
     }
 
@@ -166,10 +165,7 @@ impl IndexesService {
     /// Returns the catalog's definitions, or else those of the last routes.
     async fn definitions(&self, until: Instant) -> Arc<Definitions> {
         let within = CATALOG_WITHIN.min((until - Instant::now()) / 2);
-        let version = self.router.routes().format_version;
-        if Feature::Definitions.is_in(version)
-            && let Ok((definitions, _)) = self.catalog.read_definitions(within).await
-        {
+        if let Ok((definitions, _)) = self.catalog.read_definitions(within).await {
             return Arc::new(definitions);
         }
         Arc::clone(&self.router.routes().definitions)

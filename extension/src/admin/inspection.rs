@@ -1,11 +1,6 @@
 //! Shows one agent: its activity, and a page of its entities and of its promises.
 
-use crate::admin::{
-    blocked_agents,
-    page_tokens::PageTokens,
-    position::{PageToken, Start},
-    region_questions::bounded,
-};
+use crate::admin::{blocked_agents, page_tokens::PageTokens, position::Position, region_questions::bounded};
 use afdg_proto::pb::{
     admin::{FailingSend, InspectAgentRequest, InspectAgentResponse, InspectedEntity},
     internal,
@@ -13,7 +8,7 @@ use afdg_proto::pb::{
 use afdg_region_client::RegionClient;
 use afdg_router::{Answered, Router, ask_slot_leader};
 use afdg_types::{
-    AgentRef, CallError, GridError, Reason, RegionId, Slot,
+    AgentRef, CallError, GridError, RegionId, Slot,
     limits::{ENTITY_KEY_BYTES_MAX, INSPECT_ITEMS_MAX},
 };
 use tokio::time::Instant;
@@ -35,14 +30,9 @@ pub(super) async fn inspect(
     };
     let Answered { region, node: leader, answer: found } =
         ask_slot_leader(router, Slot::of(&agent), until, ask).await?;
-    if !found.is_paged {
-        check_first_page(request, region)?;
-    }
-    let next_promises_token = match found.promises_next.to_vec() {
-        after if after.is_empty() => String::new(),
-        // Only `after` is read again, so the token outlasts a shift.
-        after => tokens.seal(PageToken { start: Start::Region(region), after }.to_string())?,
-    };
+    let next_promises = Position { slot: Slot::of(&agent), after: found.promises_next };
+    let next_promises_token =
+        tokens.seal(Position::token(Some(next_promises).filter(|next| !next.after.is_empty())))?;
     let entities = found.entities.into_iter().map(|entity| InspectedEntity {
         key: entity.key,
         length: entity.length,
@@ -93,20 +83,9 @@ fn for_node(
         page_size: bounded("page_size", request.page_size, 0, INSPECT_ITEMS_MAX)?,
         entity_prefix: request.entity_prefix,
         without_items: request.without_items,
-        promises_from: PageToken::parse(&tokens.open(&request.promises_token)?)?.after.into(),
+        promises_from: Position::parse(&tokens.open(&request.promises_token)?)?.after,
         messages_max: bounded("messages_max", request.messages_max, 0, INSPECT_ITEMS_MAX)?,
     })
-}
-
-/// Fails unless the request is for the first page of everything, which is all that a node without paging returns.
-fn check_first_page(request: &internal::InspectAgentRequest, region: RegionId) -> Result<(), GridError> {
-    if request.page_token.is_empty() && request.entity_prefix.is_empty() && request.promises_from.is_empty() {
-        return Ok(());
-    }
-    let text = format!(
-        "a node of region {region} runs an older version of AFDG, which shows only an agent's first entities; update it"
-    );
-    Err(GridError::new(Reason::UnknownMethod, text))
 }
 
 fn failing(send: internal::FailingSend) -> FailingSend {

@@ -16,7 +16,7 @@ use afdg_proto::pb::{
 };
 use afdg_router::{OutgoingMessage, Router, grid_error};
 use afdg_types::{
-    Feature, GridError, Reason,
+    GridError, Reason,
     named_limits::{
         self, Actions, CHANGE_METHOD, Change, Description, LIMIT_TYPE, QUERY_METHOD, Query, Settings,
     },
@@ -88,7 +88,7 @@ impl LimitsAdmin {
 
     /// Returns `None` if the limit is not set.
     async fn describe(&self, until: Instant, name: &str) -> Result<Option<DescribeLimitResponse>, GridError> {
-        self.check(until, name).await?;
+        named_limits::check_name(name)?;
         let response = self.call(until, name, QUERY_METHOD, named_limits::encode(&Query::Describe)?).await?;
         let Some(Description { settings, running, waiting }) = named_limits::decode(&response)? else {
             return Ok(None);
@@ -105,7 +105,7 @@ impl LimitsAdmin {
 
     async fn set(&self, until: Instant, request: SetLimitRequest) -> Result<SetLimitResponse, GridError> {
         let SetLimitRequest { name, at_once, per_second, per_minute, actor, reason } = request;
-        self.check(until, &name).await?;
+        named_limits::check_name(&name)?;
         let given =
             [(at_once, "at once"), (per_second, "per second"), (per_minute, "per minute")].into_iter();
         let words = given.filter_map(|(count, unit)| match count? {
@@ -131,16 +131,6 @@ impl LimitsAdmin {
         self.describe(until, &name).await?.ok_or_else(|| not_found(&name))?;
         let record = RecordActionRequest { actor, reason, ..record_of(Action::DeleteLimit, &name) };
         self.change(until, record, &Change::Delete).await.map(|_| DeleteLimitResponse {})
-    }
-
-    /// Fails if the name is invalid, or if the cluster has no named limits yet.
-    async fn check(&self, until: Instant, name: &str) -> Result<(), GridError> {
-        named_limits::check_name(name)?;
-        let mut routes = self.router.watch_routes();
-        // The routes may lag behind an upgrade that has just ended.
-        let upgraded = routes.wait_for(|routes| routes.has(Feature::NamedLimits));
-        let _ = tokio::time::timeout(until.saturating_duration_since(Instant::now()) / 10, upgraded).await;
-        named_limits::check_format_version(self.router.routes().format_version)
     }
 
     /// Adds the record to the audit log first, so that there is no change without one.

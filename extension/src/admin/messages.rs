@@ -6,7 +6,7 @@ use crate::{
         agents::{may_see, readable},
         cluster::time_for,
         finished, log_lines, redact,
-        region_questions::{Position, bounded, is_outdated, listing, region_deadline},
+        region_questions::{Position, bounded, listing, region_deadline},
         senders::name_partitions,
         series,
     },
@@ -194,10 +194,6 @@ impl MessagesAdmin {
             self.check_type(&request.r#type, until).await?;
         }
         self.check_type(agent.as_ref().map_or("", AgentRef::agent_type), until).await?;
-        // Before the upgrade, no region has any, and some nodes may not know the request.
-        if !self.router.routes().has(Feature::WorkflowHistory) {
-            return Ok(ListMessagesResponse::default());
-        }
         // A position contains a message's id.
         let tokens = &caller.access.page_tokens;
         let filter = ListFinishedMessagesRequest {
@@ -233,18 +229,16 @@ impl MessagesAdmin {
             until,
         )?;
         // The audit log comes first, so that nothing is completed without a record.
-        if self.router.routes().has(Feature::WorkflowHistory) {
-            let record = RecordActionRequest {
-                actor,
-                reason: if reason.trim().is_empty() { "none given".to_owned() } else { reason },
-                action: action.into(),
-                count: 1,
-                first: format!("number {number} of the message {message_id} to {agent}"),
-                filter: String::new(),
-                command: None,
-            };
-            self.catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
-        }
+        let record = RecordActionRequest {
+            actor,
+            reason: if reason.trim().is_empty() { "none given".to_owned() } else { reason },
+            action: action.into(),
+            count: 1,
+            first: format!("number {number} of the message {message_id} to {agent}"),
+            filter: String::new(),
+            command: None,
+        };
+        self.catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
         complete::send(caller, message).await
     }
 
@@ -271,7 +265,7 @@ impl MessagesAdmin {
             self.check_type(agent.agent_type(), until).await?;
             if token.is_empty() {
                 let start = Position { slot: Slot::of(agent), after: Bytes::new() };
-                token = Position::token(Some(start), &self.router.routes());
+                token = Position::token(Some(start));
             }
         }
         let is_of_agent = agent.is_some();
@@ -341,15 +335,6 @@ impl MessagesAdmin {
     ) -> Result<RetryMessageResponse, CallError> {
         let RetryMessageRequest { agent, message_id, actor, reason } = request;
         let (agent, id) = (parse_agent(&agent)?, parse_id(&message_id)?);
-        let version = self.router.routes().format_version;
-        if !Feature::Workflows.is_in(version) {
-            let text = format!(
-                "retrying a message needs format version {needed}, and the cluster has {version}; \
-                 run 'afdg cluster upgrade'",
-                needed = Feature::Workflows.version()
-            );
-            return Err(GridError::new(Reason::InvalidRequest, text).into());
-        }
         let found = find(&self.router, Some(&agent), (id, 0), until).await?;
         let found = found.ok_or_else(|| not_known(Some(&agent), id))?;
         check_retrying(&found.message.unwrap_or_default(), &found.letter)?;
@@ -506,11 +491,7 @@ fn parse_id(text: &str) -> Result<MessageId, GridError> {
 }
 
 fn to_status(error: CallError) -> Status {
-    if !is_outdated(&error) {
-        return of_call_error(&error, "");
-    }
-    let text = "a region node runs an older version of AFDG, which can't show messages; update the servers";
-    of_call_error(&GridError::new(Reason::UnknownMethod, text).into(), "")
+    of_call_error(&error, "")
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! A page token contains the name of the last item that was read, which may be one of the hidden ones. All extensions
 //! use the same key, derived from the peer token. After a change of the peer token, clients have to start a listing again.
 
-use super::position::PageToken;
+use super::position::Position;
 use afdg_proto::peer_auth::PeerToken;
 use afdg_types::{GridError, Reason};
 use aws_lc_rs::{
@@ -38,7 +38,7 @@ impl PageTokens {
     /// Fails if the token is not from [`Self::seal`] with the same key. A token for the start of a slot names no item, and
     /// is valid as it is.
     pub(crate) fn open(&self, sealed: &str) -> Result<String, GridError> {
-        if sealed.is_empty() || PageToken::parse(sealed).is_ok_and(|token| token.after.is_empty()) {
+        if sealed.is_empty() || Position::parse(sealed).is_ok_and(|token| token.after.is_empty()) {
             return Ok(sealed.to_owned());
         }
         let open = || {

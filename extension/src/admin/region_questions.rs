@@ -34,11 +34,6 @@ pub(crate) fn lacks_majority(routes: &Routes, region: RegionId) -> bool {
     route.is_some_and(|route| 2 * route.replicas.iter().filter(is_live).count() <= route.replicas.len())
 }
 
-/// Returns `true` if a node does not know a request, because it runs an older version of AFDG.
-pub(crate) fn is_outdated(error: &CallError) -> bool {
-    matches!(error, CallError::Grid(error) if error.reason == Reason::UnknownMethod)
-}
-
 /// Returns the slots of items.
 pub(crate) fn slots_of<T>(items: &[(Slot, T)]) -> SlotSet {
     items.iter().map(|&(slot, _)| SlotRange { first: slot, last: slot }).collect()
@@ -94,14 +89,14 @@ where
             break;
         }
         found.extend(fitting);
-        next = start.next(after, next_slot, &routes);
+        next = next_slot.and_then(|slot| Position::at(slot, after));
     }
-    Ok((found, Position::token(next, &router.routes())))
+    Ok((found, Position::token(next)))
 }
 
 /// Adds to the error of a region how a listing can continue without it.
 fn silent(error: GridError, start: &Position, routes: &Routes) -> GridError {
-    let token = Position::token(start.next_region(routes), routes);
+    let token = Position::token(start.next_region(routes));
     error.with("silent_region", start.region(routes)).with("next_page_token", token)
 }
 

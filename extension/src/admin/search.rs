@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::admin::region_questions::{Position, bounded, is_outdated, region_deadline};
+use crate::admin::region_questions::{Position, bounded, region_deadline};
 use afdg_catalog_client::Routes;
 use afdg_proto::pb::{
     admin::{SearchAgentsRequest, SearchAgentsResponse},
@@ -55,15 +55,13 @@ pub(crate) async fn page(
     let routes = router.routes();
     if let (Some(error), Some(start)) = (failure, next.clone()) {
         let region = start.region(&routes).0;
-        if is_outdated(&error) {
-            response.outdated_regions.push(region);
-        } else if !matches!(&error, CallError::Grid(error) if error.retry() != Retry::Never) {
+        if !matches!(&error, CallError::Grid(error) if error.retry() != Retry::Never) {
             return Err(error);
         }
         response.silent_regions.push(region);
         next = start.next_region(&routes);
     }
-    response.next_page_token = Position::token(next, &routes);
+    response.next_page_token = Position::token(next);
     Ok(response)
 }
 
@@ -203,7 +201,7 @@ impl Page {
             response.agents.sort_by_key(|found| Reverse(found.bytes));
             response.agents.truncate(self.size as usize);
         }
-        let next = start.next(answer.next, answer.next_slot, routes);
+        let next = answer.next_slot.and_then(|slot| Position::at(slot, answer.next));
         self.next = next.filter(|next| next.slot <= self.last_slot);
         let Some(next) = self.next.as_ref().filter(|next| next.after.is_empty()) else { return false };
         self.slots_read += u64::from(next.slot.0.saturating_sub(start.slot.0));

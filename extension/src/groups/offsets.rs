@@ -1,11 +1,11 @@
-//! Commits, reads and deletes the offsets of groups, in the way that the cluster's format version allows.
+//! Commits, reads and deletes the offsets of groups.
 
 use super::Groups;
 use afdg_groups::{
     CommitRequest, GroupError, OffsetDeletion, Offsets,
     wire::{Change, Positions, Query},
 };
-use afdg_types::{Feature, TopicId, topics::PartitionId};
+use afdg_types::{TopicId, topics::PartitionId};
 use std::{collections::BTreeSet, mem::take, time::Duration};
 
 /// No topic has this id. Its positions contain only the list of the group's topics.
@@ -23,13 +23,7 @@ pub(crate) struct Position {
 
 impl Groups {
     /// Stores all offsets or none. The caller has checked that their partitions exist.
-    pub(crate) async fn commit(&self, group: &str, mut request: CommitRequest) -> Result<(), GroupError> {
-        if self.has_older_servers() {
-            // They can't read a negative offset. Most clients treat one like a missing offset.
-            let negative = request.offsets.iter().filter(|(_, committed)| committed.offset < 0);
-            request.removed.extend(negative.map(|(key, _)| *key));
-            request.offsets.retain(|_, committed| committed.offset >= 0);
-        }
+    pub(crate) async fn commit(&self, group: &str, request: CommitRequest) -> Result<(), GroupError> {
         let commit = Change::Commit(request);
         match self.change(group, &commit).await {
             Err(GroupError::TooManyOffsets) => {
@@ -71,28 +65,11 @@ impl Groups {
         group: &str,
         deletions: Vec<OffsetDeletion>,
     ) -> Result<BTreeSet<String>, GroupError> {
-        if !self.has_older_servers() {
-            return self.change(group, &Change::DeleteOffsets(deletions)).await;
-        }
-        // Older servers remove offsets only in a commit, which needs a group without members and would create one.
-        self.describe(group).await?;
-        let removed = OffsetDeletion::keys(deletions.iter());
-        match self
-            .commit(group, CommitRequest { removed, ..CommitRequest::without_membership(Offsets::new()) })
-            .await
-        {
-            Err(GroupError::MembersOnly) => Err(GroupError::NotEmpty),
-            result => result.map(|()| BTreeSet::new()),
-        }
+        self.change(group, &Change::DeleteOffsets(deletions)).await
     }
 
     async fn positions(&self, group: &str, topics: Option<Vec<TopicId>>) -> Result<Positions, GroupError> {
-        let query = match topics {
-            topics if !self.has_older_servers() => Query::Page(topics),
-            Some(topics) if topics.len() == 1 => Query::Positions(topics.first().copied()),
-            _ => Query::Positions(None),
-        };
-        let mut positions: Positions = self.query(group, &query).await?;
+        let mut positions: Positions = self.query(group, &Query::Page(topics)).await?;
         while !positions.remaining.is_empty() {
             let next = Query::Page(Some(take(&mut positions.remaining)));
             let page: Positions = self.query(group, &next).await?;
@@ -131,9 +108,5 @@ impl Groups {
         if let Err(error) = self.change::<()>(group, &change).await {
             tracing::debug!(group, %error, "the maintenance of a consumer group has failed");
         }
-    }
-
-    fn has_older_servers(&self) -> bool {
-        !self.router().routes().has(Feature::TopicOptions)
     }
 }

@@ -4,7 +4,7 @@ use crate::{caller::Caller, grpc::key_field::check_public};
 use afdg_proto::pb::v1::{CompleteRequest, complete_request};
 use afdg_router::OutgoingMessage;
 use afdg_types::{
-    CallError, Feature, GridError, Origin, Reason,
+    CallError, GridError, Origin, Reason,
     access::Target,
     limits::{REJECTION_BYTES_MAX, STEP_RESULT_BYTES_MAX},
     steps::{COMPLETE_METHOD, Completion, PromiseId, StepResult, rejected},
@@ -38,7 +38,6 @@ pub(crate) fn message_of(
     };
     let id = promise.completion_id();
     let request = completion.encode().map_err(|error| GridError::malformed("result", error))?;
-    let identity = identity.filter(|_| caller.router.routes().has(Feature::WorkflowHistory));
     let origin = Origin::new(identity, Default::default())?;
     Ok(OutgoingMessage {
         origin,

@@ -10,7 +10,7 @@ use afdg_proto::pb::{
     v1::{FindRequest, FindResponse},
 };
 use afdg_router::Shares;
-use afdg_types::{CallError, GridError, Reason, definitions::check_definitions_version};
+use afdg_types::{CallError, GridError, Reason};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,9 +40,7 @@ impl Finds {
         check_prefix(&request.key_prefix)?;
         let _permit = self.permits.take(caller.who.holder(), 1)?;
         caller.router.agent_type(&request.r#type, until).await?;
-        // An earlier node would ignore the key prefix.
-        check_definitions_version("searches with Find", caller.router.routes().format_version)?;
-        let (span, _) = caller.start_span(&request.r#type, "Find")?;
+        let (span, _) = caller.start_span(&request.r#type, "Find");
         let page = read_page(caller, request, until).await;
         span.end(&page);
         page
@@ -71,7 +69,7 @@ async fn read_page(caller: &Caller, request: FindRequest, until: Instant) -> Res
     let agents = searched.response.agents.iter();
     Ok(FindResponse {
         keys: agents.filter_map(|found| Some(found.agent.split_once('/')?.1.to_owned())).collect(),
-        next_page_token: tokens.seal(Position::token(searched.next, &caller.router.routes()))?,
+        next_page_token: tokens.seal(Position::token(searched.next))?,
         is_indexed: searched.response.is_indexed,
     })
 }

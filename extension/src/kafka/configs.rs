@@ -125,9 +125,7 @@ pub(super) fn of_topic(settings: &Settings) -> Vec<DescribedConfig> {
 
 /// Returns the number of partitions that a topic gets if its creator names none.
 pub(super) fn default_partitions(port: &KafkaPort) -> u32 {
-    let routes = port.router.routes();
-    // An older catalog names no units.
-    if routes.limit_units > 0 { routes.limit_units } else { routes.regions.len() as u32 }
+    port.router.routes().limit_units
 }
 
 /// An entry of one of the two requests that change properties.
@@ -181,7 +179,6 @@ async fn alter_all<E: Entry>(
             let topic = administration.topic(name)?;
             let old = Settings::of(&topic);
             let new = changed(&old, configs)?;
-            administration.check_options(new.options != old.options)?;
             // Some tools set the same values every few minutes, which would fill the audit log.
             if !validate_only && (new.limits, new.options) != (old.limits, old.options) {
                 let request = UpdateTopicRequest {

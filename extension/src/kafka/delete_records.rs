@@ -13,10 +13,7 @@ use afdg_proto::pb::{
     admin::BulkCommand,
     internal::{RecordActionRequest, record_action_request::Action},
 };
-use afdg_types::{
-    Feature,
-    topics::{PartitionId, Topic},
-};
+use afdg_types::topics::{PartitionId, Topic};
 use futures::{StreamExt, stream};
 use tokio::time::Instant;
 
@@ -57,11 +54,7 @@ pub(super) async fn delete_records(
 
 fn find(administration: &Administration, name: &str) -> Result<Topic, Refusal> {
     check_name(name)?;
-    let topic = administration.topic(name)?;
-    if !Feature::TopicOptions.is_in(administration.format_version()) {
-        return Err(Refusal { code: ErrorCode::UNSUPPORTED_VERSION, message: None });
-    }
-    Ok(topic)
+    administration.topic(name)
 }
 
 fn parse(topic: &Result<Topic, ErrorCode>, wanted: &RecordsToDelete) -> Result<Deletion, ErrorCode> {

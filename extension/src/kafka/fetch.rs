@@ -13,7 +13,7 @@ use crate::access::Who;
 use afdg_kafka_wire::{Api, ErrorCode, messages::*};
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Start};
 use afdg_types::{
-    Feature, TopicId,
+    TopicId,
     access::TopicUse,
     topics::{BATCH_BYTES_MAX, PartitionId, READ_WAIT_MS_MAX},
 };
@@ -128,14 +128,12 @@ pub(super) async fn list_offsets(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let lookup = look_up(port, who, request.topics.iter().collect(), |query| query.index).await;
-    // An older node would answer with the beginning.
-    let finds_latest = port.router.routes().has(Feature::TopicOptions);
     let mut reads = Reads::new(&lookup, &request.topics, |query| {
         let start = match query.time_ms {
             0.. => Ok(Start::Time(query.time_ms)),
             OffsetQuery::END | OffsetQuery::LAST_TIERED => Ok(Start::End),
             OffsetQuery::BEGINNING | OffsetQuery::FIRST_LOCAL => Ok(Start::Beginning),
-            OffsetQuery::LATEST_TIME if finds_latest => Ok(Start::LatestTime),
+            OffsetQuery::LATEST_TIME => Ok(Start::LatestTime),
             _ => Err(ErrorCode::UNSUPPORTED_VERSION),
         };
         (query.index, start, 0)

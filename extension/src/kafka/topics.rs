@@ -14,8 +14,7 @@ use afdg_proto::pb::{
     internal::{ChangeTopicsRequest, PropertyChanges, change_topics_request::Change},
 };
 use afdg_types::{
-    Feature, GridError, TopicId,
-    topic_options::{TopicOptions, check_options_version},
+    GridError, TopicId,
     topics::{TOPIC_PARTITIONS_MAX, TOPICS_MAX, Topic},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +33,7 @@ pub(super) async fn create(
         let created = async {
             administration.check_allowed()?;
             check_once(&twice, &new.name.as_str())?;
-            let (partitions, settings) = (parse_partitions(new)?, parse_settings(&administration, new)?);
+            let (partitions, settings) = (parse_partitions(new)?, parse_settings(new)?);
             if request.validate_only {
                 // A description is much larger than its part of the request.
                 if topics.len() >= TOPICS_MAX {
@@ -132,7 +131,6 @@ pub(super) async fn add_partitions(
                 return Err(Refusal::new(ErrorCode::INVALID_PARTITIONS, text));
             }
             check_unassigned(assignments.as_deref().unwrap_or_default())?;
-            check_options_version("adding partitions", administration.format_version())?;
             if !request.validate_only {
                 let (name, actor, reason) = (name.clone(), actor(header), reason(header));
                 let request = UpdateTopicRequest { name, partitions, actor, reason, ..Default::default() };
@@ -172,15 +170,7 @@ impl<'a> Administration<'a> {
         Ok(self.port.router.routes().topics.get(name)?.clone())
     }
 
-    /// Checks that the cluster has options, if they are needed.
-    pub(super) fn check_options(&self, are_needed: bool) -> Result<(), Refusal> {
-        match check_options_version("a property other than the retention", self.format_version()) {
-            Err(error) if are_needed => Err(Refusal::new(ErrorCode::INVALID_CONFIG, error.message)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Replaces the properties that a topic reports back, if the cluster can store them. Returns the changed topic.
+    /// Replaces the properties that a topic reports back. Returns the changed topic.
     pub(super) async fn store_properties(
         &self,
         who: &Who,
@@ -188,7 +178,7 @@ impl<'a> Administration<'a> {
         topic: Topic,
         mut set: BTreeMap<String, String>,
     ) -> Result<Topic, Refusal> {
-        if set == topic.properties || !Feature::TopicProperties.is_in(self.format_version()) {
+        if set == topic.properties {
             return Ok(topic);
         }
         let removed = topic.properties.keys().filter(|name| !set.contains_key(*name)).cloned().collect();
@@ -197,10 +187,6 @@ impl<'a> Administration<'a> {
         let request =
             ChangeTopicsRequest { actor: actor(header), reason: reason(header), request_id: 0, change };
         Ok(self.port.directory.change(who, request, self.deadline()?).await?)
-    }
-
-    pub(super) fn format_version(&self) -> u32 {
-        self.port.router.routes().format_version
     }
 
     /// Returns the deadline, unless it has passed.
@@ -273,19 +259,11 @@ fn parse_partitions(new: &NewTopic) -> Result<u32, Refusal> {
     }
 }
 
-fn parse_settings(administration: &Administration, new: &NewTopic) -> Result<Settings, Refusal> {
+fn parse_settings(new: &NewTopic) -> Result<Settings, Refusal> {
     let operations = new.configs.iter().map(|NewConfig { name, value }| {
         (name.as_str(), value.as_deref().map_or(Operation::Reset, Operation::Set))
     });
-    let mut settings = Settings::default().changed(&operations.collect::<Vec<_>>())?;
-    let default = TopicOptions::default();
-    if settings.options != default && !Feature::TopicOptions.is_in(administration.format_version()) {
-        administration.check_current()?;
-        // Clients of such a cluster rely on it to ignore the size of batches and the times of compaction.
-        administration.check_options(settings.options.cleanup.compacts() || settings.options.append_times)?;
-        settings.options = default;
-    }
-    Ok(settings)
+    Settings::default().changed(&operations.collect::<Vec<_>>())
 }
 
 fn check_unassigned<A>(assignments: &[A]) -> Result<(), Refusal> {

@@ -118,7 +118,7 @@ impl Scatters {
         let mut plan = Plan::new(&caller.router, request, conditions, transport_deadline).await?;
         // The type, and so the method's restriction, may have arrived after the first check.
         check_access()?;
-        let (span, origin) = caller.start_span(&plan.start.r#type, &plan.start.method)?;
+        let (span, origin) = caller.start_span(&plan.start.r#type, &plan.start.method);
         plan.start.origin = afdg_proto::origin::to_wire(&origin);
         // One page is queued while the next one is prepared.
         let (sender, pages) = mpsc::channel(1);

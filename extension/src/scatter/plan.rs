@@ -12,7 +12,6 @@ use afdg_proto::pb::{internal::ScatterStart, v1::ScatterRequest};
 use afdg_router::{Router, too_large, unknown_method};
 use afdg_types::{
     AgentRef, CallError, GridError, Reason, RequestDigest, Slot, SlotSet,
-    definitions::check_definitions_version,
     limits::{AGENT_KEY_BYTES_MAX, MESSAGE_BYTES_MAX},
 };
 use tokio::time::Instant;
@@ -60,10 +59,6 @@ impl Plan {
             return Err(GridError::new(Reason::RequestMalformed, text).with("field", "request").into());
         }
         let routes = router.routes();
-        if !conditions.is_empty() {
-            // An earlier node would ignore the conditions, and call all agents.
-            check_definitions_version("scatters with conditions", routes.format_version)?;
-        }
         let layout = layout_of(&routes, &request)?;
         let message = router.request_digest(&info.name, &request.method, &request.request);
         let digest = digest(&request, &conditions, message);
@@ -75,9 +70,7 @@ impl Plan {
                 let key = key.unwrap_or_else(|| format!("scatter-{}", router.new_message_id()));
                 Progress::new(digest, key, layout)
             }
-            token => {
-                Progress::resume(token, digest, &request.idempotency_key, layout, routes.last_shift > 0)?
-            }
+            token => Progress::resume(token, digest, &request.idempotency_key, layout)?,
         };
         let parts_max = SCATTER_REGIONS_MAX.min(parallel as usize).min(progress.parts_left()).max(1);
         let start = ScatterStart {

@@ -2,8 +2,6 @@
 //!
 //! Progress is recorded by slots, so it stays valid when slots are shifted. The slots that a region has at the start form
 //! one part. A token contains the slots that have not been started, and a position for each part in progress.
-//!
-//! Earlier releases record regions instead. Tokens also contain their fields, which are right until the first shift.
 
 use afdg_proto::{
     pb::internal::{ScatterPlace, ScatterToken, SlotList},
@@ -32,30 +30,33 @@ pub(super) struct Position {
 pub(super) struct Progress {
     digest: u64,
     idempotency_key: String,
-    /// Parts in progress by their numbers, each with the region that had its slots at first.
-    places: BTreeMap<usize, (RegionId, Position)>,
+    /// Parts in progress by their numbers.
+    places: BTreeMap<usize, Position>,
     /// Parts in `places` that an earlier stream has started and this one has not.
     left_over: VecDeque<usize>,
     /// Parts that have not been started.
     waiting: Layout,
     next_number: usize,
-    /// The region after the last one that was started.
-    next_region: u64,
 }
 
 impl Progress {
     pub(super) fn new(digest: u64, idempotency_key: String, waiting: Layout) -> Self {
-        let (places, left_over) = Default::default();
-        Self { digest, idempotency_key, places, left_over, waiting, next_number: 0, next_region: 0 }
+        Self {
+            digest,
+            idempotency_key,
+            places: BTreeMap::new(),
+            left_over: VecDeque::new(),
+            waiting,
+            next_number: 0,
+        }
     }
 
-    /// Decodes a resume token. Tokens of earlier releases are refused if `has_shifted`: a shift has been started.
+    /// Decodes a resume token.
     pub(super) fn resume(
         token: &[u8],
         digest: u64,
         idempotency_key: &str,
         layout: Layout,
-        has_shifted: bool,
     ) -> Result<Self, GridError> {
         let token =
             ScatterToken::decode(token).map_err(|_| wrong("is none that this service has given out"))?;
@@ -71,25 +72,14 @@ impl Progress {
         if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) {
             return Err(unfit());
         }
-        let token = match token.waiting {
-            Some(_) => token,
-            None if has_shifted => {
-                return Err(wrong(&format!(
-                    "is of an earlier release, and the regions have changed since; repeat the scatter without it, under \
-                     the idempotency key '{}'",
-                    key.escape_debug()
-                )));
-            }
-            None => with_slots(token, &layout)?,
-        };
         Self::from_token(token, layout)
     }
 
     fn from_token(token: ScatterToken, mut layout: Layout) -> Result<Self, GridError> {
-        let waiting = slots_from_wire(&token.waiting.unwrap_or_default().spans);
+        let waiting = slots_from_wire(&token.waiting.ok_or_else(unfit)?.spans);
         let all: SlotSet = layout.values().flat_map(SlotSet::ranges).copied().collect();
         let (mut unclaimed, mut places) = (all.difference(&waiting), BTreeMap::new());
-        for ScatterPlace { region, after, slots } in token.places {
+        for ScatterPlace { after, slots } in token.places {
             let slots = slots_from_wire(&slots);
             // Parts that overlap would report agents twice.
             if !slots.is_subset(&unclaimed) || after.len() > AGENT_KEY_BYTES_MAX {
@@ -97,7 +87,7 @@ impl Progress {
             }
             if !slots.is_empty() {
                 unclaimed = unclaimed.difference(&slots);
-                places.insert(places.len(), (RegionId(region), Position { slots, after }));
+                places.insert(places.len(), Position { slots, after });
             }
         }
         layout.retain(|_, slots| {
@@ -111,7 +101,6 @@ impl Progress {
             next_number: places.len(),
             places,
             waiting: layout,
-            next_region: token.next_region,
         })
     }
 
@@ -127,17 +116,18 @@ impl Progress {
     /// Starts the next part, and returns its number and position.
     pub(super) fn begin(&mut self) -> Option<(usize, Position)> {
         if let Some(number) = self.left_over.pop_front() {
-            return self.places.get(&number).map(|(_, position)| (number, position.clone()));
+            return self.places.get(&number).map(|position| (number, position.clone()));
         }
-        let (region, slots) = self.waiting.pop_first()?;
-        let (number, position) = (self.next_number, Position { slots, after: String::new() });
-        (self.next_number, self.next_region) = (number + 1, region.0 + 1);
-        self.places.insert(number, (region, position.clone()));
+        let (_, slots) = self.waiting.pop_first()?;
+        let position = Position { slots, after: String::new() };
+        let number = self.next_number;
+        self.next_number += 1;
+        self.places.insert(number, position.clone());
         Some((number, position))
     }
 
     pub(super) fn advance(&mut self, number: usize, position: &Position) {
-        if let Some((_, place)) = self.places.get_mut(&number) {
+        if let Some(place) = self.places.get_mut(&number) {
             place.clone_from(position);
         }
     }
@@ -147,8 +137,7 @@ impl Progress {
     }
 
     pub(super) fn token(&self) -> Bytes {
-        let places = self.places.values().map(|(region, Position { slots, after })| ScatterPlace {
-            region: region.0,
+        let places = self.places.values().map(|Position { slots, after }| ScatterPlace {
             after: after.clone(),
             slots: slots_to_wire(slots),
         });
@@ -156,22 +145,11 @@ impl Progress {
         let token = ScatterToken {
             digest: self.digest,
             idempotency_key: self.idempotency_key.clone(),
-            next_region: self.next_region,
             places: places.collect(),
             waiting: Some(SlotList { spans: slots_to_wire(&waiting) }),
         };
         token.encode_to_vec().into()
     }
-}
-
-/// Adds the slots to the token of an earlier release.
-fn with_slots(mut token: ScatterToken, layout: &Layout) -> Result<ScatterToken, GridError> {
-    for place in &mut token.places {
-        place.slots = slots_to_wire(layout.get(&RegionId(place.region)).ok_or_else(unfit)?);
-    }
-    let waiting = layout.range(RegionId(token.next_region)..).flat_map(|(_, slots)| slots.ranges());
-    token.waiting = Some(SlotList { spans: slots_to_wire(&waiting.copied().collect()) });
-    Ok(token)
 }
 
 fn unfit() -> GridError {
@@ -186,9 +164,6 @@ fn wrong(what: &str) -> GridError {
 mod tests {
     use super::*;
     use afdg_types::{Slot, SlotRange};
-
-    /// Region 1 is done up to the key `a`, and the others have not been started.
-    const EARLIER_TOKEN: &[u8] = b"\x09\x07\0\0\0\0\0\0\0\x12\x01k\x18\x02\x22\x05\x08\x01\x12\x01a";
 
     fn slots(first: u16, last: u16) -> SlotSet {
         SlotRange { first: Slot(first), last: Slot(last) }.into()
@@ -227,8 +202,7 @@ mod tests {
 
     #[test]
     fn what_is_not_done_is_begun_again_where_it_was() {
-        let resumed =
-            |progress: &Progress| Progress::resume(&progress.token(), 7, "", regions(), false).unwrap();
+        let resumed = |progress: &Progress| Progress::resume(&progress.token(), 7, "", regions()).unwrap();
         let again = resumed(&half_done());
         assert_eq!((again.idempotency_key(), again.parts_left()), ("key", 2));
         // The token of a stream that has not started any part yet is equal to the one that it got.
@@ -239,23 +213,24 @@ mod tests {
     #[test]
     fn a_token_outlives_its_regions() {
         let shifted = layout(&[(2, 0, 33), (8, 34, 39)]);
-        let again = Progress::resume(&half_done().token(), 7, "", shifted, true).unwrap();
+        let again = Progress::resume(&half_done().token(), 7, "", shifted).unwrap();
         assert_eq!(rest(again), [position(4, 9, "m"), position(30, 33, ""), position(34, 39, "")]);
     }
 
     #[test]
     fn a_token_that_does_not_fit_is_refused() {
         let token = half_done().token();
-        assert!(Progress::resume(&token, 7, "key", regions(), false).is_ok());
+        assert!(Progress::resume(&token, 7, "key", regions()).is_ok());
         let mut doubled = ScatterToken::decode(&*token).unwrap();
         doubled.places.extend_from_within(..);
         let refused = [
-            Progress::resume(b"\xff", 7, "", regions(), false),
-            Progress::resume(&token, 8, "", regions(), false),
-            Progress::resume(&token, 7, "other", regions(), false),
-            Progress::resume(&token, 7, "", Layout::new(), false),
-            Progress::resume(&doubled.encode_to_vec(), 7, "", regions(), false),
-            Progress::resume(EARLIER_TOKEN, 7, "", Layout::new(), false),
+            Progress::resume(b"\xff", 7, "", regions()),
+            Progress::resume(&token, 8, "", regions()),
+            Progress::resume(&token, 7, "other", regions()),
+            Progress::resume(&token, 7, "", Layout::new()),
+            Progress::resume(&doubled.encode_to_vec(), 7, "", regions()),
+            // It lacks the slots that have not been started.
+            Progress::resume(b"\x09\x07\0\0\0\0\0\0\0\x12\x01k", 7, "", regions()),
         ];
         for refused in refused {
             let error = refused.unwrap_err();
@@ -267,24 +242,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_an_earlier_release_is_valid_until_the_first_shift() {
-        let resumed = |has_shifted| Progress::resume(EARLIER_TOKEN, 7, "", regions(), has_shifted);
-        let expected =
-            [position(0, 9, "a"), position(10, 19, ""), position(20, 29, ""), position(30, 39, "")];
-        assert_eq!(rest(resumed(false).unwrap()), expected);
-        assert!(resumed(true).unwrap_err().message.ends_with("under the idempotency key 'k'"));
-    }
-
-    /// The fields of [`EARLIER_TOKEN`] are among these bytes.
-    #[test]
-    fn tokens_of_other_servers_never_change() {
-        let mut progress = Progress::new(7, "k".to_owned(), regions());
-        progress.begin();
-        progress.advance(0, &position(4, 9, "a"));
+    fn a_token_of_the_last_release_is_resumed() {
+        let token = b"\x09\x07\0\0\0\0\0\0\0\x12\x01k\x18\x02\x22\x0b\x08\x01\x12\x01a\x1a\x04\x08\x04\x10\x09\x2a\x06\x0a\x04\x08\x0a\x10\x27";
+        let resumed = Progress::resume(token, 7, "", regions()).unwrap();
+        assert_eq!(resumed.token().as_ref(), b"\x09\x07\0\0\0\0\0\0\0\x12\x01k\x22\x09\x12\x01a\x1a\x04\x08\x04\x10\x09\x2a\x06\x0a\x04\x08\x0a\x10\x27");
         assert_eq!(
-            progress.token().as_ref(),
-            b"\x09\x07\0\0\0\0\0\0\0\x12\x01k\x18\x02\x22\x0b\x08\x01\x12\x01a\x1a\x04\x08\x04\x10\x09\
-              \x2a\x06\x0a\x04\x08\x0a\x10\x27"
+            rest(resumed),
+            [position(4, 9, "a"), position(10, 19, ""), position(20, 29, ""), position(30, 39, "")]
         );
     }
 }

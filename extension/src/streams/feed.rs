@@ -111,7 +111,7 @@ impl Feed {
         match &watched {
             // Runs would only wait for a leader, and hold permits that other agents need.
             Err(CallError::Grid(error)) if error.reason.code() == Code::DeadlineExceeded => self.seen = 0,
-            // A node that is overloaded or of an earlier version refuses the watch. The agent is polled then.
+            // An overloaded node refuses the watch. The agent is polled then.
             Ok(_) | Err(_) => {
                 self.may_run = true;
                 self.groups.record_change();

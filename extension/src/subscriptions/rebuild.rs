@@ -9,7 +9,7 @@ use super::{
 use afdg_proto::pb::admin::{RebuildSubscriptionsRequest, RebuildSubscriptionsResponse};
 use afdg_router::{PartitionData, Start};
 use afdg_types::{
-    Feature, GridError,
+    GridError,
     definitions::{DefinitionChange, Replayed},
     subscriptions::SubscriptionMode,
 };
@@ -31,12 +31,11 @@ impl SubscriptionsService {
             0 => self.count_records(&agent_type, &selected, until).await?,
             _ => 0,
         };
-        let can_replay = self.router.routes().has(Feature::Replays);
-        let is_quiet = can_replay && !republish;
+        let is_quiet = !republish;
         if dry_run {
             return Ok(RebuildSubscriptionsResponse { generation, topics, records, is_quiet });
         }
-        if generation == 0 && can_replay {
+        if generation == 0 {
             let replayed = match is_quiet {
                 true => self.pause_at_delivered(&selected, (&actor, &reason), until).await?,
                 false => selected.iter().map(|existing| (existing.id, BTreeMap::new())).collect(),

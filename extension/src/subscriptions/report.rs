@@ -6,7 +6,6 @@ use afdg_declarations::{Declarations, Subscriber};
 use afdg_proto::pb::admin::{self, SubscribedPartition};
 use afdg_types::{
     SubscriptionId,
-    definitions::check_definitions_version,
     subscriptions::{Subscription, SubscriptionMode},
     topics::{PartitionId, Topic},
 };
@@ -63,8 +62,7 @@ pub(super) fn of_waiting(
     (agent_type, topic): (String, String),
     methods: Vec<String>,
 ) -> admin::Subscription {
-    let version = check_definitions_version("subscriptions", routes.format_version);
-    let problem = match version.and_then(|()| routes.topics.get(&topic)) {
+    let problem = match routes.topics.get(&topic) {
         Ok(_) => "no running region node has created the subscription yet".to_owned(),
         Err(error) => error.message,
     };
@@ -229,11 +227,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_waiting_subscription_names_what_it_lacks() {
-        let problem =
-            |routes: &Routes| of_waiting(routes, ("a.B".into(), "orders".into()), Vec::new()).problem;
-        let mut routes = Routes::default();
-        assert!(problem(&routes).contains("afdg cluster upgrade"));
-        routes.format_version = u32::MAX;
-        assert!(problem(&routes).contains("there is no topic 'orders'"));
+        let waiting = of_waiting(&Routes::default(), ("a.B".into(), "orders".into()), Vec::new());
+        assert!(waiting.problem.contains("there is no topic 'orders'"));
     }
 }

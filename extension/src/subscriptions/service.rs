@@ -21,7 +21,7 @@ use afdg_proto::pb::admin::{
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Router, Start};
 use afdg_types::{
     GridError, Reason,
-    definitions::{DefinitionChange, check_definitions_version},
+    definitions::DefinitionChange,
     topics::{PartitionId, Topic, check_topic_name},
 };
 use tokio::time::Instant;
@@ -143,7 +143,6 @@ impl SubscriptionsService {
             GridError::new(Reason::NotReady, "this extension can't reach the catalog; try again")
         })?;
         let routes = self.router.routes();
-        check_definitions_version("subscriptions", routes.format_version)?;
         let selected = report::existing(&routes, agent_type, topic);
         if selected.is_empty() {
             let shown: String = agent_type.escape_debug().take(NAME_CHARS_MAX).collect();

@@ -11,15 +11,14 @@ use afdg_proto::{
         admin::{self, CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest},
         internal::{AwaitRoutesRequest, ChangeTopicsRequest, change_topics_request::Change},
     },
-    topics::{changed_options, topic_from_wire},
+    topics::topic_from_wire,
 };
 use afdg_router::Router;
 use afdg_types::{
-    Epoch, Feature, GridError, NodeId, Reason,
+    Epoch, GridError, NodeId, Reason,
     access::TopicUse,
     definitions::{DefinitionChange, Definitions},
-    topic_options::{TopicOptions, check_options_version},
-    topics::{PartitionId, TOPIC_PARTITIONS_MAX, Topic, check_format_version, check_topic_name},
+    topics::{PartitionId, TOPIC_PARTITIONS_MAX, Topic, check_topic_name},
 };
 use futures::future::join_all;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -117,7 +116,7 @@ impl TopicDirectory {
         };
         timeout_at(until, caught_up).await.ok().flatten().ok_or_else(|| {
             let text = "this extension does not know the topic, and can't reach the catalog; try again";
-            self.explain(GridError::new(Reason::NotReady, text))
+            GridError::new(Reason::NotReady, text)
         })
     }
 
@@ -130,7 +129,7 @@ impl TopicDirectory {
         let CreateTopicRequest { name, partitions, limits, actor, reason, request_id, options } = request;
         check_topic_name(&name)?;
         self.access.check_administer(who)?;
-        let options = self.check_options(options, until).await?;
+        let options = check_options(options)?;
         let change =
             Some(Change::Create(admin::Topic { name, partitions, limits, options, ..Default::default() }));
         self.change(who, ChangeTopicsRequest { actor, reason, request_id, change }, until).await
@@ -145,10 +144,7 @@ impl TopicDirectory {
         let UpdateTopicRequest { name, limits, actor, reason, options, partitions } = request;
         check_topic_name(&name)?;
         self.access.check_administer(who)?;
-        let options = self.check_options(options, until).await?;
-        if partitions != 0 {
-            check_options_version("adding partitions", self.format_version(until).await?)?;
-        }
+        let options = check_options(options)?;
         let change =
             Some(Change::Update(admin::Topic { name, partitions, limits, options, ..Default::default() }));
         self.change(who, ChangeTopicsRequest { actor, reason, request_id: 0, change }, until).await
@@ -182,34 +178,6 @@ impl TopicDirectory {
         Ok(definitions)
     }
 
-    /// Returns the options to pass to the catalog. A catalog of an earlier format version would ignore them.
-    async fn check_options(
-        &self,
-        options: Option<admin::TopicOptions>,
-        until: Instant,
-    ) -> Result<Option<admin::TopicOptions>, GridError> {
-        let Some(options) = options.filter(|given| *given != admin::TopicOptions::default()) else {
-            return Ok(None);
-        };
-        if admin::Cleanup::try_from(options.cleanup).is_err() {
-            return Err(GridError::malformed("cleanup", format!("there is no cleanup {}", options.cleanup)));
-        }
-        let (version, default) = (self.format_version(until).await?, TopicOptions::default());
-        // All topics of such a cluster have the defaults already.
-        if !Feature::TopicOptions.is_in(version) && changed_options(default, options) == default {
-            return Ok(None);
-        }
-        check_options_version("a topic with options such as compaction", version).map(|()| Some(options))
-    }
-
-    /// Returns the cluster's format version. Asks the catalog unless the version already allows options.
-    async fn format_version(&self, until: Instant) -> Result<u32, GridError> {
-        if !self.router.routes().has(Feature::TopicOptions) {
-            self.catch_up(until).await?;
-        }
-        Ok(self.router.routes().format_version)
-    }
-
     /// Does not check access.
     pub(crate) async fn change(
         &self,
@@ -221,8 +189,7 @@ impl TopicDirectory {
         if request.request_id == 0 {
             request.request_id = self.router.random_u64();
         }
-        let changed = self.catalog.change_topics(request, until - Instant::now()).await;
-        let changed = changed.map_err(|error| self.explain(error))?;
+        let changed = self.catalog.change_topics(request, until - Instant::now()).await?;
         let informed = await_routes(&self.router, Epoch(changed.epoch), until).await;
         self.await_leaders(Epoch(changed.epoch), informed, until).await?;
         Ok(topic_from_wire(changed.topic.unwrap_or_default()))
@@ -254,11 +221,15 @@ impl TopicDirectory {
             }
         }
     }
+}
 
-    /// Replaces the error of a catalog that may be too old to know the request.
-    fn explain(&self, error: GridError) -> GridError {
-        let routes = self.router.routes();
-        check_format_version(routes.format_version).err().filter(|_| routes.ready).unwrap_or(error)
+/// Returns the options to pass to the catalog, or `None` if they change nothing.
+fn check_options(options: Option<admin::TopicOptions>) -> Result<Option<admin::TopicOptions>, GridError> {
+    match options.filter(|given| *given != admin::TopicOptions::default()) {
+        Some(given) if admin::Cleanup::try_from(given.cleanup).is_err() => {
+            Err(GridError::malformed("cleanup", format!("there is no cleanup {}", given.cleanup)))
+        }
+        options => Ok(options),
     }
 }
 

@@ -7,7 +7,7 @@ use afdg_records::Batches;
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Start};
 use afdg_runtime::{Blocking, blocking};
 use afdg_types::{
-    Feature, GridError, Reason, Slot,
+    GridError, Reason, Slot,
     access::TopicUse,
     topics::{PartitionId, Topic},
 };
@@ -164,10 +164,8 @@ impl Source for PartitionSource<'_> {
         }
         let wait = if self.group.is_some() { GROUP_CHECK_EVERY } else { deadline - Instant::now() };
         let limits = ReadLimits { wait, ..ReadLimits::default() };
-        // An older node would return a batch of any size, to each of thousands of readers.
-        let is_bounded = self.directory.router.routes().has(Feature::TopicOptions);
-        let bytes_max = if is_bounded { ARRIVED_BYTES_MAX } else { 0 };
-        self.arrived = self.ask(Start::Offset(last.end_offset), bytes_max, limits, deadline).await.ok();
+        self.arrived =
+            self.ask(Start::Offset(last.end_offset), ARRIVED_BYTES_MAX, limits, deadline).await.ok();
         if self.arrived.is_none() {
             sleep(FAILED_WAIT_PAUSE).await;
         }

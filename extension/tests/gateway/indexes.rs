@@ -10,7 +10,7 @@ use afdg_proto::pb::{
     v1::{FindRequest, ScatterRequest, ScatterResponse, ScatterWhereRequest, grid_client::GridClient},
 };
 use afdg_test_waiting::until;
-use afdg_types::{Feature, Reason};
+use afdg_types::Reason;
 use tonic::{Status, Streaming};
 
 const ACCOUNT: &str = "bank.v1.Account";
@@ -32,13 +32,16 @@ fn deposits() -> ScatterRequest {
 }
 
 impl Grid {
-    async fn upgraded(rules: Vec<Rule>) -> Self {
+    async fn with_rule(rule: Rule) -> Self {
         let grid = grid().await;
-        grid.table.send_modify(|table| {
-            (table.epoch, table.format_version, table.rules) = (2, Feature::Definitions.version(), rules);
-        });
-        let is_known = async || Ok(grid.why_not_found(find()).await != Reason::InvalidRequest);
-        until("the extension has the new routes", is_known).await.unwrap();
+        grid.table.send_modify(|table| (table.epoch, table.rules) = (2, vec![rule]));
+        // None of the rules allows this.
+        let is_known = async || {
+            Ok(reason(
+                IndexesClient::new(grid.channel.clone()).create_index(CreateIndexRequest::default()).await,
+            ) == Reason::AccessDenied)
+        };
+        until("the extension has the rule", is_known).await.unwrap();
         grid
     }
 
@@ -58,24 +61,8 @@ impl Grid {
 }
 
 #[tokio::test]
-async fn a_cluster_of_an_earlier_format_refuses_conditions_and_indexes() {
-    let grid = grid().await;
-    let mut indexes = IndexesClient::new(grid.channel.clone());
-    let create = CreateIndexRequest { r#type: ACCOUNT.into(), path: "n".into(), ..Default::default() };
-    for refused in [
-        GridClient::new(grid.channel.clone()).find(find()).await.unwrap_err(),
-        grid.scatter_where(deposits(), &["n = 1"]).await.unwrap_err(),
-        indexes.create_index(create).await.unwrap_err(),
-    ] {
-        assert!(refused.message().contains("afdg cluster upgrade"), "{refused}");
-    }
-    assert!(grid.node.scatters().0.is_empty());
-    assert!(indexes.list_indexes(ListIndexesRequest::default()).await.unwrap().get_ref().indexes.is_empty());
-}
-
-#[tokio::test]
 async fn invalid_requests_reach_no_node() {
-    let grid = Grid::upgraded(Vec::new()).await;
+    let grid = grid().await;
     for (request, expected) in [
         (find(), REACHES_THE_NODE),
         (FindRequest { r#type: "bank.v1.None".into(), ..find() }, Reason::UnknownType),
@@ -106,7 +93,7 @@ async fn invalid_requests_reach_no_node() {
 
 #[tokio::test]
 async fn a_scatter_passes_its_conditions_on_and_resumes_only_with_the_same() {
-    let grid = Grid::upgraded(Vec::new()).await;
+    let grid = grid().await;
     grid.node.scatter(|_| {
         let outcome = internal::Outcome {
             request_id: 0,
@@ -141,7 +128,7 @@ async fn conditions_need_the_permission_to_read_all_their_agents() {
         (rule(Permission::Call, "acme-1*", &[]), false, false),
         (rule(Permission::Observe, "", &[]), true, false),
     ] {
-        let grid = Grid::upgraded(vec![rule.clone()]).await;
+        let grid = Grid::with_rule(rule.clone()).await;
         let expected = if may_find { REACHES_THE_NODE } else { Reason::AccessDenied };
         assert_eq!(grid.why_not_found(find()).await, expected, "{rule:?}");
         let refusal = grid.scatter_where(deposits(), &["n = 1"]).await.err();

@@ -7,7 +7,6 @@ use afdg_proto::pb::admin::{
     ListTopicsRequest, ListTypesRequest, cluster_client::ClusterClient, indexes_client::IndexesClient,
     subscriptions_client::SubscriptionsClient, topics_client::TopicsClient,
 };
-use afdg_types::Feature;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status, transport::Channel};
@@ -57,11 +56,6 @@ async fn check(channel: &Channel, wanted: Wanted, epoch: &mut Option<u64>) -> Re
     if epoch.is_none() {
         let declared = declared(channel).await?;
         if declared.is_empty() {
-            return Ok(());
-        }
-        // A new cluster has version 1 and upgrades itself. With later versions, the region nodes ask for an upgrade.
-        let version = status(channel).await?.format_version;
-        if (2..Feature::Definitions.version()).contains(&version) {
             return Ok(());
         }
         check_existence(channel, &declared).await?;

@@ -40,7 +40,6 @@ pub struct ScatterPage {
 #[derive(Debug)]
 pub struct AgentOutcome {
     pub key: String,
-    /// `None` if the node has an earlier release.
     pub message_id: Option<MessageId>,
     pub result: Result<Bytes, CallError>,
 }

@@ -49,8 +49,8 @@ use crate::{
     quota::Amount,
 };
 use afdg_types::{
-    AgentRef, ClusterSettings, Feature, GridError, MessageId, MessageIdKind, MessageKind, NodeId, Reason,
-    RegionId, Slot,
+    AgentRef, ClusterSettings, GridError, MessageId, MessageIdKind, MessageKind, NodeId, Reason, RegionId,
+    Slot,
     apps::LAYER_TYPE,
     limits::{self, LimitScale},
     named_limits::LIMIT_TYPE,
@@ -102,36 +102,6 @@ impl Admission {
 
     pub fn settings(&self) -> ClusterSettings {
         self.cluster.settings
-    }
-
-    /// Returns `true` if all replicas can read recorded turns with a version.
-    pub fn may_record_versions(&self) -> bool {
-        Feature::TypeVersions.is_in(self.cluster.format_version)
-    }
-
-    /// Returns `true` if all replicas can read the operations for actions and promises.
-    pub fn may_record_steps(&self) -> bool {
-        Feature::Steps.is_in(self.cluster.format_version)
-    }
-
-    /// Returns `true` if all replicas can read waits, timelines and wake-ups.
-    pub fn may_record_workflows(&self) -> bool {
-        Feature::Workflows.is_in(self.cluster.format_version)
-    }
-
-    /// Returns `true` if new turns may [overlap](Feature::Overlap).
-    pub fn may_overlap(&self) -> bool {
-        Feature::Overlap.is_in(self.cluster.format_version)
-    }
-
-    /// Returns how long idempotency keys are kept, if the cluster tells their [uses](Feature::UsesOfKeys) apart.
-    pub fn period_of_keys_ms(&self) -> Option<u64> {
-        let kept_ms = self.cluster.settings.id_kept_ms(MessageIdKind::Keyed);
-        Feature::UsesOfKeys.is_in(self.cluster.format_version).then_some(kept_ms)
-    }
-
-    pub fn has_workflow_history(&self) -> bool {
-        Feature::WorkflowHistory.is_in(self.cluster.format_version)
     }
 
     /// See [`Condition::is_paused`].

@@ -472,7 +472,7 @@ pub enum OperatorCommand {
     RemoveTombstones(RemoveChosenTombstones),
     /// The progress of subscriptions' readers. Refused while the leader knows no definitions.
     SavePositions(SavePositions),
-    /// Begins the time after which these agents expire. Refused in an earlier format, and while disks are nearly full.
+    /// Begins the time after which these agents expire. Refused while disks are nearly full.
     MarkIdle(Vec<AgentRef>),
     /// Removes the content of these replies, if their agents were deleted.
     PurgeReplies(Vec<MessageId>),

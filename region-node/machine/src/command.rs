@@ -1,7 +1,7 @@
 //! The content of a region's log entries.
 //!
 //! An entry is a version byte, then the [`Command`] in postcard, then the fields that were added later. An entry has the
-//! lowest version that can hold it, so that older servers can read it unless it uses a newer feature.
+//! lowest version that can hold it, which is the shortest.
 //!
 //! To add a field to an operation:
 //!
@@ -22,8 +22,7 @@ use serde::{Deserialize, Serialize};
 
 /// The command alone. Servers must be able to read all old versions.
 const VERSION: u8 = 1;
-/// Version 1, followed by the origins of all operations that can have one. Used only if one of them is not empty, which
-/// requires [`Feature::Origins`](afdg_types::Feature::Origins).
+/// Version 1, followed by the origins of all operations that can have one. Used only if one of them is not empty.
 const VERSION_WITH_ORIGINS: u8 = 2;
 /// Version 2, followed by the agent type's version for all operations that can have one. Used only if one of them has.
 const VERSION_WITH_TYPE_VERSIONS: u8 = 3;
@@ -74,8 +73,14 @@ const PARENTS: Extension<Command> = Extension {
     },
 };
 
-/// The parts of version 4.
-type Parts = (((Command, Vec<Origin>), Vec<Option<u32>>), Vec<Vec<Publication>>);
+/// A command with the fields that its own encoding lacks. Each version has one more of them.
+#[derive(Deserialize)]
+struct Parts {
+    command: Command,
+    origins: Vec<Origin>,
+    versions: Vec<Option<u32>>,
+    publications: Vec<Vec<Publication>>,
+}
 
 /// The content of one entry of a region's log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -125,12 +130,14 @@ impl Command {
             return encoding::decode(VERSION, what, bytes);
         }
         let mut extensions = None;
-        let (((mut command, origins), versions), publications): Parts = match bytes.first() {
+        let Parts { mut command, origins, versions, publications } = match bytes.first() {
             Some(&VERSION_WITH_ORIGINS) => {
-                ((encoding::decode(VERSION_WITH_ORIGINS, what, bytes)?, Vec::new()), Vec::new())
+                let (command, origins) = encoding::decode(VERSION_WITH_ORIGINS, what, bytes)?;
+                Parts { command, origins, versions: Vec::new(), publications: Vec::new() }
             }
             Some(&VERSION_WITH_TYPE_VERSIONS) => {
-                (encoding::decode(VERSION_WITH_TYPE_VERSIONS, what, bytes)?, Vec::new())
+                let (command, origins, versions) = encoding::decode(VERSION_WITH_TYPE_VERSIONS, what, bytes)?;
+                Parts { command, origins, versions, publications: Vec::new() }
             }
             Some(&VERSION_WITH_PUBLICATIONS) => encoding::decode(VERSION_WITH_PUBLICATIONS, what, bytes)?,
             _ => {

@@ -12,8 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
-/// Version 1, followed by the wait and the timeline. Used only if there is one of them, which requires
-/// [`Feature::Workflows`](afdg_types::Feature::Workflows).
+/// Version 1, followed by the wait and the timeline. Used only if there is one of them.
 const VERSION_WITH_WAIT: u8 = 2;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -65,7 +64,7 @@ impl Suspended {
     }
 
     /// Returns `true` for the request of a suspended message with a wait or a timeline.
-    pub(crate) fn is_of_workflow(method: &str, request: &[u8]) -> bool {
+    fn is_of_workflow(method: &str, request: &[u8]) -> bool {
         request.first() == Some(&VERSION_WITH_WAIT) && Resumed::parse(method).is_some()
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::{region::NodeContext, store::replica::RegionReplica};
 use afdg_proto::pb::internal::{GetAppsRequest, GetAppsResponse};
-use afdg_types::{Feature, GridError, NodeId, Reason, apps::Apps};
+use afdg_types::{GridError, NodeId, Reason, apps::Apps};
 use futures::future::join_all;
 use std::{sync::Arc, time::Duration};
 
@@ -48,7 +48,7 @@ impl Sources {
 /// Returns when this node follows the newest apps that a follower in step has.
 pub async fn catch_up(here: &NodeContext, replica: &RegionReplica) {
     let revision = here.hosted.code().apps.revision;
-    if !here.hosted.loader.is_on() || (revision == 0 && !here.router.routes().has(Feature::Apps)) {
+    if !here.hosted.loader.is_on() {
         return;
     }
     let ask = async |node| {

@@ -21,16 +21,9 @@ use std::sync::Arc;
 
 /// A router that knows no route.
 pub fn router() -> Arc<Router> {
-    router_of_format(0)
-}
-
-/// The same in a cluster with this format version.
-pub fn router_of_format(format_version: u32) -> Arc<Router> {
     let world = World::real();
     let clients = RegionClients::new(Arc::clone(&world.net), PeerToken::new("secret").unwrap(), Tasks::new());
-    let mut routes = Routes::default();
-    routes.format_version = format_version;
-    let (_, routes) = tokio::sync::watch::channel(Arc::new(routes));
+    let (_, routes) = tokio::sync::watch::channel(Arc::new(Routes::default()));
     Arc::new(Router::new(routes, clients, &world))
 }
 

@@ -388,7 +388,7 @@ impl TurnView for View {
         self.calls.call(ordinal, agent, method, request, Some(until_ms)).await
     }
 
-    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+    async fn step(&self, step: Step) -> Result<Option<StepResult>, TurnFailure> {
         self.calls.step(self.rows.rows.as_ref(), step).await
     }
 
@@ -409,15 +409,11 @@ impl TurnView for View {
     }
 
     fn workflows(&self) -> Option<&dyn WorkflowView> {
-        self.calls.has_notes().then_some(self)
+        Some(self)
     }
 
     fn is_in_transaction(&self) -> bool {
         self.calls.is_in_transaction()
-    }
-
-    fn has_list_cursors(&self) -> bool {
-        self.calls.has_feature(afdg_types::Feature::ListCursors)
     }
 
     fn outputs(&self) -> Option<AgentOutputs> {

@@ -9,7 +9,7 @@ use crate::{
 use afdg_region_leader::OperatorCommand;
 use afdg_region_machine::table::entities;
 use afdg_router::{OutgoingMessage, grid_error};
-use afdg_types::{AgentRef, EXPIRE_METHOD, Feature, GridError, Reason, RegionId, Retry};
+use afdg_types::{AgentRef, EXPIRE_METHOD, GridError, Reason, RegionId, Retry};
 use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream};
 use std::{collections::BTreeMap, time::Duration};
@@ -52,12 +52,7 @@ pub async fn sweep_all(regions: Regions, here: NodeContext) {
 
 /// Marks and deletes the type's agents. Never returns.
 async fn sweep_type(regions: Regions, here: NodeContext, agent_type: String, expire_after_ms: u64) {
-    let mut routes = here.routes.clone();
-    let _ = routes.wait_for(|routes| routes.cluster_id.is_some()).await;
-    if !routes.borrow().has(Feature::Expiry) {
-        tracing::warn!(agent_type, "agents don't expire until 'afdg cluster upgrade' has run");
-        let _ = routes.wait_for(|routes| routes.has(Feature::Expiry)).await;
-    }
+    let _ = here.routes.clone().wait_for(|routes| routes.cluster_id.is_some()).await;
     let period = (Duration::from_millis(expire_after_ms) / SWEEPS).clamp(PERIOD_MIN, PERIOD_MAX);
     // A wrong clock must not delete all agents at once.
     let mut time = RetentionTime::new(here.now().wall_ms(), here.now().elapsed());

@@ -19,6 +19,7 @@ use afdg_region_machine::{
 use afdg_replication::WriteError;
 use afdg_types::{
     Epoch, RegionId, RowsError,
+    limits::FORMAT_VERSION_MIN,
     planted::{Bug, planted},
     shift::Ownership,
 };
@@ -160,7 +161,7 @@ async fn finish_recovery(
     }
     // The log may contain the operations of an earlier leader.
     replica.linearize().await.map_err(BeginError::Write)?;
-    Ok(is_needed()?.then(|| recovery::operation(here, region)).flatten().map(Op::Recover))
+    Ok(is_needed()?.then(|| Op::Recover(recovery::operation(here, region))))
 }
 
 fn regains_slots(here: &NodeContext, replica: &RegionReplica, first: Option<&Op>) -> Result<bool, RowsError> {
@@ -181,5 +182,7 @@ async fn wait_for_routes(here: &NodeContext, region: RegionId) {
     };
     // The cluster's time comes with the routes. With a wrong time, delayed sends could get their turns too early, and
     // failed ones could be retried too late.
-    let _ = here.routes.clone().wait_for(|routes| routes.cluster_id.is_some() && is_replica(routes)).await;
+    // Below the floor, some replicas may be unable to read what this leader would propose.
+    let is_usable = |routes: &Routes| routes.format_version >= FORMAT_VERSION_MIN && is_replica(routes);
+    let _ = here.routes.clone().wait_for(|routes| is_usable(routes)).await;
 }

@@ -12,7 +12,7 @@ use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_replication::{Addresses, ReplicaHost, StartError};
 use afdg_runtime::OnEnd;
 use afdg_types::{
-    ClusterSetting, Epoch, Feature, NodeId, RegionId,
+    ClusterSetting, Epoch, NodeId, RegionId,
     planted::{Bug, planted},
 };
 use parking_lot::{Mutex, RwLock};
@@ -188,12 +188,6 @@ pub async fn reconcile(
     loop {
         let now = Arc::clone(&routes.borrow_and_update());
         replica_host.set_copy_rate(now.settings.get(ClusterSetting::MoveRate) * 1024 * 1024);
-        if Feature::RowCopies.is_in(now.format_version) {
-            replica_host.allow_copies_of_rows();
-        }
-        if now.has(Feature::CarriedEntries) {
-            replica_host.allow_carried_entries();
-        }
         delete_removed(&regions, &replica_host, &node_context, &snapshots, &now).await;
         let is_needed =
             |route: &&RouteRegion| route.joining != Some(node_context.node) && !route.slots.is_empty();

@@ -113,8 +113,7 @@ pub fn pages(
         conditions: afdg_conditions::parse_all(&start.conditions)?,
     };
     let owned = Owned::read(&node_context, &handle.replica)?;
-    // Earlier extensions name no slots. Their clusters have no shifts.
-    let slots = if start.slots.is_empty() { owned.slots().clone() } else { slots_from_wire(&start.slots) };
+    let slots = slots_from_wire(&start.slots);
     let scale = LimitScale::new(owned.slots().len(), node_context.routes.borrow().limit_units);
     let bounds = Bounds {
         parallel: (start.parallel_max as usize).clamp(1, scale.of(limits::SCATTER_REGION_PARALLEL_MAX)),

@@ -7,7 +7,7 @@ use super::replica::RegionReplica;
 use crate::{region::NodeContext, transfer::shift::next_duty};
 use afdg_region_machine::table::{owned_rows::OwnedRows, ownership};
 use afdg_replication::RowStore;
-use afdg_types::{Feature, GridError, Reason, RegionId, Rows, RowsError, Slot, SlotSet, shift::Ownership};
+use afdg_types::{GridError, Reason, RegionId, Rows, RowsError, Slot, SlotSet, shift::Ownership};
 use std::sync::Arc;
 
 /// Cheap to clone.
@@ -82,8 +82,8 @@ pub fn check_against_routes(here: &NodeContext, region: RegionId, own: &Ownershi
 /// Returns the ownership of a replica whose rows don't list its slots.
 pub fn by_routes(here: &NodeContext, region: RegionId) -> Result<Ownership, GridError> {
     let routes = here.routes.borrow();
-    // Once shifts are possible, this replica may lack some that the routes include.
-    let is_known = !routes.has(Feature::Shifts) || routes.last_shift == 0;
+    // After a shift, this replica may lack some slots that the routes include.
+    let is_known = routes.last_shift == 0;
     match routes.regions.get(&region).filter(|_| is_known) {
         Some(route) => Ok(Ownership::of(route.slots.as_slice().into())),
         None => Err(GridError::new(Reason::NotLeader, "this replica does not know the region's slots yet")),

@@ -7,7 +7,7 @@ use super::replica::RegionReplica;
 use crate::region::NodeContext;
 use afdg_region_machine::{op::Recover, table::fence};
 use afdg_replication::TERMS_SKIPPED;
-use afdg_types::{Feature, RegionId, RowsError, topics::Topic};
+use afdg_types::{RegionId, RowsError, topics::Topic};
 
 /// Returns `true` if the region was recovered since the last entry that this replica has applied.
 pub fn is_pending(replica: &RegionReplica) -> Result<bool, RowsError> {
@@ -15,15 +15,11 @@ pub fn is_pending(replica: &RegionReplica) -> Result<bool, RowsError> {
     Ok(replica.current_lead().term.saturating_sub(applied.term) >= TERMS_SKIPPED)
 }
 
-/// Returns the operation that completes the recovery, or `None` if the cluster's format version lacks it.
-pub fn operation(here: &NodeContext, region: RegionId) -> Option<Recover> {
+/// Returns the operation that completes the recovery.
+pub fn operation(here: &NodeContext, region: RegionId) -> Recover {
     let routes = here.router.routes();
-    if !routes.has(Feature::SkippedOffsets) {
-        tracing::warn!(%region, "the cluster is not upgraded, so new records get the offsets of lost ones");
-        return None;
-    }
     let all = routes.topics.by_name.values().flat_map(Topic::all_partitions);
     let own =
         all.filter(|partition| routes.region_of(partition.slot).is_some_and(|owner| owner.id == region));
-    Some(Recover { now_ms: here.world.clock.now_ms(), partitions: own.collect() })
+    Recover { now_ms: here.world.clock.now_ms(), partitions: own.collect() }
 }

@@ -16,17 +16,14 @@ use afdg_proto::{
 use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
-        backup_row::{
-            BackupRow, has_parent, has_passed_deadline, is_of_compaction, is_of_erasure_or_secret,
-            is_of_expiry_or_limit, is_of_transaction, is_of_workflow, is_overlapping,
-        },
+        backup_row::{BackupRow, is_of_erasure_or_secret},
         ownership,
         restore::{self, Gap},
     },
 };
 use afdg_types::{
     Feature, GridError, Reason, Rows, SlotSet, definitions::BACKUP_ID_BYTES_MAX,
-    limits::TURN_EFFECT_BYTES_MAX, topic_options::check_options_version,
+    limits::TURN_EFFECT_BYTES_MAX,
 };
 use bytes::Bytes;
 use prost::Message;
@@ -44,7 +41,7 @@ pub async fn carry_out(
     request: RestoreRegionRequest,
 ) -> Result<RestoreRegionResponse, GridError> {
     let (rows, region, routes) = (handle.replica.rows().as_ref(), request.region, here.router.routes());
-    check_request(&request, &routes)?;
+    check_request(&request)?;
     let refused = |why: &str| {
         GridError::new(Reason::InvalidRequest, format!("region {region} {why}: restore into a new cluster"))
     };
@@ -61,7 +58,7 @@ pub async fn carry_out(
     let step = match request.step() {
         Step::Unspecified => return Err(GridError::malformed("step", "it is missing")),
         Step::Check => None,
-        Step::Begin if state.is_none() && !is_settled(rows, &routes)? => return Err(shifting(region)),
+        Step::Begin if state.is_none() && !is_settled(rows)? => return Err(shifting(region)),
         // Nobody would finish the restore of a region that has lost its last slots.
         Step::Begin if owned.slots().is_empty() => None,
         Step::Begin => Some(RestoreStep::Begin(Gap { start_ms: request.time_ms, length_ms: request.age_ms })),
@@ -90,11 +87,9 @@ pub async fn carry_out(
 }
 
 /// Returns `true` if the region knows its slots, and has no rows of a shift.
-fn is_settled(rows: &dyn Rows, routes: &Routes) -> Result<bool, GridError> {
-    Ok(match ownership::get(rows).map_err(unreadable)? {
-        Some(ownership) => ownership.transfer.is_none() && ownership.leftover.is_empty(),
-        None => !routes.has(Feature::Shifts),
-    })
+fn is_settled(rows: &dyn Rows) -> Result<bool, GridError> {
+    let ownership = ownership::get(rows).map_err(unreadable)?;
+    Ok(ownership.is_some_and(|ownership| ownership.transfer.is_none() && ownership.leftover.is_empty()))
 }
 
 fn shifting(region: u64) -> GridError {
@@ -103,7 +98,7 @@ fn shifting(region: u64) -> GridError {
     GridError::new(Reason::NotReady, text)
 }
 
-fn check_request(request: &RestoreRegionRequest, routes: &Routes) -> Result<(), GridError> {
+fn check_request(request: &RestoreRegionRequest) -> Result<(), GridError> {
     if !(1..=BACKUP_ID_BYTES_MAX).contains(&request.backup.len()) {
         return Err(GridError::malformed("backup", format!("an id has 1 to {BACKUP_ID_BYTES_MAX} bytes")));
     }
@@ -111,12 +106,6 @@ fn check_request(request: &RestoreRegionRequest, routes: &Routes) -> Result<(), 
         return Err(GridError::malformed(
             "rows",
             format!("a step has at most {TURN_EFFECT_BYTES_MAX} bytes"),
-        ));
-    }
-    if !routes.has(Feature::Restores) {
-        return Err(GridError::new(
-            Reason::NotReady,
-            format!("a restore needs format version {needed}", needed = Feature::Restores.version()),
         ));
     }
     Ok(())
@@ -147,38 +136,17 @@ fn check_row(
             .and_then(|_| Row::decode(value))
             .map_err(|error| GridError::malformed("rows", error))?;
     }
-    if is_of_compaction(&row.key, &row.value) {
-        check_options_version("a backup with compacted or deleted records", routes.format_version)?;
-    }
-    if !routes.has(Feature::Workflows) && is_of_workflow(&row.key, &row.value)
-        || !routes.has(Feature::Overlap) && is_overlapping(&row.key, &row.value)
-        || !routes.has(Feature::PassedDeadlines) && has_passed_deadline(&decoded)
-        || !routes.has(Feature::UsesOfKeys) && has_parent(&decoded)
-    {
-        let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
-        return Err(GridError::new(Reason::NotReady, text));
-    }
     if !routes.has(Feature::Erasure) && is_of_erasure_or_secret(&decoded) {
         let text = "the backup needs a newer format version; run 'afdg cluster upgrade'";
-        return Err(GridError::new(Reason::NotReady, text));
-    }
-    if !routes.has(Feature::Transactions) && is_of_transaction(&decoded) {
-        let text = "a backup with transactions needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));
     }
     if let BackupRow::Part { agent, part, .. } = &decoded {
         afdg_region_leader::StoredPart::new(agent.clone(), part.clone())
             .map_err(|error| GridError::malformed("rows", error))?;
     }
-    if !routes.has(Feature::Expiry) && is_of_expiry_or_limit(&row.key, &row.value) {
-        let text = "a backup with named limits or expiring agents needs a newer format version; run 'afdg cluster upgrade'";
-        return Err(GridError::new(Reason::NotReady, text));
-    }
-    // Topics exist only in clusters with their format version, so this checks that too.
     if decoded.partition().is_some_and(|partition| partition.topic > routes.topics.last_id) {
         return Err(GridError::new(Reason::NotReady, "this node does not know the backup's topics yet"));
     }
-    // Likewise for subscriptions.
     if matches!(&decoded, BackupRow::Subscription { id, .. } if id.0 > routes.definitions.revision) {
         return Err(GridError::new(
             Reason::NotReady,

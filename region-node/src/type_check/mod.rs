@@ -34,7 +34,7 @@ pub const ARGUMENT: &str = "--check-types";
 /// Maximum number of errors, and of warnings, about the stored items of one type.
 const ITEM_FINDINGS_MAX: usize = 10;
 
-/// The input for one agent type. Extends `InspectTypeResponse`, which earlier programs read and earlier CLIs write.
+/// The input for one agent type.
 #[derive(Clone, PartialEq, Message)]
 pub struct Input {
     #[prost(message, optional, tag = "1")]

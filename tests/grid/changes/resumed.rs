@@ -1,7 +1,7 @@
 //! Resumed handlers keep the guarantees of their calls: through failures, retries, deadlocks and deletions.
 
 use crate::changes::{connect, deploy, program};
-use afdg_agent::{AgentError, Context, async_trait};
+use afdg_agent::{Action, AgentError, Context, async_trait};
 use afdg_dev_grid::{DevGrid, Size};
 use afdg_example_counter::v1::{AddRequest, CounterCalls};
 use afdg_proto::{
@@ -45,7 +45,7 @@ impl ReleasingAgent for Script {
                         .await?
                         .value as u64
                 }
-                ("gate", _) => ctx.run("gate", self.pass_gate()).await?,
+                ("gate", _) => ctx.run_action(Action::new("gate", |_| self.pass_gate())).await?,
                 ("mark", _) => ctx.entity("mark").set_value(&true).await?,
                 ("delete", _) => ctx.delete_self().await?,
                 ("needs-mark", _) if !is_marked => return Err(AgentError::refused("NO_MARK", "not yet")),

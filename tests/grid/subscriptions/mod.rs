@@ -9,7 +9,6 @@ mod failures;
 mod indexes;
 mod positions;
 mod tally;
-mod upgrade;
 
 use afdg_agent::host::AgentHost;
 use afdg_dev_grid::{DevGrid, Size};

@@ -15,7 +15,7 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_tests::client::Client;
-use afdg_types::Feature;
+use afdg_types::limits::FORMAT_VERSION_MIN;
 use anyhow::Result;
 use tonic::{Status, transport::Channel};
 
@@ -78,8 +78,7 @@ async fn options_and_added_partitions_apply_and_are_restored() -> Result<()> {
     options_apply_to_the_next_batch(&api).await?;
     a_repeat_without_a_key_stays_in_its_partition(&api).await?;
 
-    let earlier =
-        CreateSnapshotRequest { format_version: Feature::TopicOptions.version() - 1, ..Default::default() };
+    let earlier = CreateSnapshotRequest { format_version: FORMAT_VERSION_MIN - 1, ..Default::default() };
     let refused = refusal(BackupsClient::new(api.0.clone()).create_snapshot(earlier).await);
     assert!(refused.contains("use a newer one"), "{refused}");
     let (repository, topics) = (Repository::in_memory(), api.list().await?);

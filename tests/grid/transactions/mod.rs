@@ -3,7 +3,6 @@
 mod histories;
 mod operators;
 mod test_grid;
-mod upgrades;
 
 use afdg_agent::{CallError, NativeHost};
 use afdg_dev_grid::DevGrid;

@@ -9,7 +9,6 @@ mod operations;
 mod outside;
 mod script;
 mod sends;
-mod upgrade;
 mod waits;
 
 use afdg_dev_grid::{DevGrid, Size};

@@ -109,7 +109,6 @@ pub fn hosts(
         roles.into_iter().flat_map(|(all, present)| (0..all).map(move |number| number >= present));
     for (host, is_absent) in hosts.iter_mut().zip(are_absent) {
         host.is_absent = is_absent;
-        host.earlier_format_version = plan.earlier_format_version;
         host.log_segment_bytes = Some(plan.log_segment_bytes);
         host.segment_sizes = plan.segment_sizes;
     }

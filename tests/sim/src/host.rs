@@ -16,7 +16,7 @@ use crate::{
 };
 use afdg_replication::Substitutes;
 use afdg_runtime::{Entropy, World};
-use afdg_types::limits::FORMAT_VERSION;
+use afdg_types::limits::{FORMAT_VERSION, FORMAT_VERSION_MIN};
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::{future::Future, pin::Pin, sync::Arc, task::Poll, time::Duration};
@@ -100,9 +100,7 @@ pub struct Host {
     pub frozen_until: Option<u64>,
     /// Time at which a dead process restarts, in nanoseconds.
     pub start_at: Option<u64>,
-    /// The format version of the earlier program.
-    pub earlier_format_version: u32,
-    /// The next process has that program.
+    /// The next process has the earlier program.
     pub is_rolled_back: bool,
     /// Percentage of the other processes that have it.
     pub earlier_percent: u64,
@@ -151,7 +149,6 @@ impl Host {
             process: None,
             frozen_until: None,
             start_at: None,
-            earlier_format_version: FORMAT_VERSION - 1,
             is_rolled_back: false,
             earlier_percent: 0,
             log_segment_bytes: None,
@@ -216,7 +213,7 @@ impl Host {
         let substitutes = Substitutes {
             store: Some(Arc::new(self.store.clone())),
             witness: Arc::clone(&self.witness) as _,
-            format_version: if is_earlier { self.earlier_format_version } else { FORMAT_VERSION },
+            format_version: if is_earlier { FORMAT_VERSION_MIN } else { FORMAT_VERSION },
             log_segment_bytes: self
                 .log_segment_bytes
                 .map(|bytes| bytes << (self.starts % self.segment_sizes)),

@@ -3,15 +3,10 @@
 //! Each seed switches a random part of them off. Two rare faults meet far more often among five than among twenty.
 
 use crate::{disaster::Left, faults::Fault, lasting::Lasting};
-use afdg_types::{Feature, limits::FORMAT_VERSION};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Format versions of earlier programs: the last one before topics, and all since shifts.
-const EARLIER_FORMAT_VERSIONS: [u32; 5] = [6, 9, 10, 11, FORMAT_VERSION - 1];
-/// Subscribers publish before the upgrade, so their earlier program must have topics with options.
-const SUBSCRIBER_FORMAT_VERSION_MIN: u32 = 10;
 const LASTING_CLIENTS_MAX: usize = 2;
 const LASTING_CHECKPOINT_BYTES_MIN: usize = 40_000;
 
@@ -65,8 +60,8 @@ pub struct Plan {
     pub between_actions_ms: u64,
     pub shifts: Shifts,
     pub change: Change,
-    /// The format version of the earlier program.
-    pub earlier_format_version: u32,
+    /// All servers get the current program once the load has begun, so that the operator's upgrade succeeds.
+    pub finishes_update: bool,
     /// Backups are taken, and the last one is restored into another cluster.
     pub has_backups: bool,
     /// The nodes' own program has the type that is deployed.
@@ -257,7 +252,7 @@ impl Plan {
                 Change::Format,
                 Change::Format,
             ]),
-            earlier_format_version: dice.one_of(&EARLIER_FORMAT_VERSIONS),
+            finishes_update: dice.one_in(2),
             has_backups: dice.one_in(3),
             catalogs: dice.one_of(&[1, 3]),
             nodes: dice.one_of(&[3, 3, 4, 4, 4, 5]),
@@ -279,9 +274,6 @@ impl Plan {
         }
         if self.has(Kind::Mirrors) {
             self.clients.retain(|kind| *kind != Kind::Subscriptions);
-        }
-        if self.has_subscriber() {
-            self.earlier_format_version = self.earlier_format_version.max(SUBSCRIBER_FORMAT_VERSION_MIN);
         }
         if self.has_disaster {
             // With a spare node, a disaster could leave no replica at all of a region.
@@ -348,17 +340,6 @@ impl Plan {
 
     pub fn has_subscriber(&self) -> bool {
         self.has(Kind::Subscriptions) || self.has(Kind::Mirrors)
-    }
-
-    /// Returns `true` if some clients can't work before the cluster is upgraded.
-    pub fn needs_upgrade(&self) -> bool {
-        let lacks_topics = self.earlier_format_version < Feature::Topics.version();
-        self.has_subscriber()
-            || self.has(Kind::Waits)
-            || self.has(Kind::Drafts)
-            || self.has(Kind::Deployments)
-            || self.has(Kind::Transactions)
-            || (self.has(Kind::Topics) && lacks_topics)
     }
 }
 

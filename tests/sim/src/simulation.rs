@@ -309,7 +309,7 @@ impl Simulation {
     fn step(&mut self) {
         self.network.deliver(self.now_ns);
         self.faults.supervise(self.now_ns, &mut self.hosts, &self.events);
-        if self.plan.needs_upgrade() && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
+        if self.plan.finishes_update && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
             self.deploy();
         }
         let until_ns = self.now_ns + LATENCY_NS_MIN;

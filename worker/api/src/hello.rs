@@ -28,9 +28,6 @@ pub struct Hello {
     /// The worker has work to do when its socket closes, so the node waits for its exit.
     #[serde(default)]
     pub has_stop_hooks: bool,
-    /// The worker can take the results of calls, actions and waits as they end.
-    #[serde(default)]
-    pub overlaps: bool,
 }
 
 /// The fields of a request, a response, an event or a structure within them.

@@ -28,14 +28,7 @@ impl Test {
         let types =
             vec![TypeShape { name: "test.v1.Agent".into(), hosted: true, version: 1, methods, ..shape }];
         let messages = vec![MessageShape::default(); 2];
-        let hello = Hello {
-            protocol: PROTOCOL,
-            sdk: "test".into(),
-            messages,
-            types,
-            has_stop_hooks: false,
-            overlaps: false,
-        };
+        let hello = Hello { protocol: PROTOCOL, sdk: "test".into(), messages, types, has_stop_hooks: false };
         let (stream, other) = tokio::io::duplex(1 << 16);
         let (input, output) = tokio::io::split(other);
         let served = tokio::spawn(serve(input, output, TestOptions::default()));

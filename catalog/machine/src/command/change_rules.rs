@@ -4,7 +4,7 @@ use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply};
 use afdg_types::{
     Feature,
-    access::{AccessRule, InvalidRule, Permission},
+    access::{AccessRule, InvalidRule},
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,17 +27,6 @@ pub enum RuleChange {
 }
 
 impl ChangeRules {
-    pub(super) fn format_version(&self) -> u32 {
-        match &self.change {
-            RuleChange::Add(AccessRule { allows: Permission::CallOwn { .. }, .. }) => {
-                Feature::Workflows.version()
-            }
-            RuleChange::Add(AccessRule { allows: Permission::Deploy(_), .. }) => Feature::Apps.version(),
-            RuleChange::Add(rule) if rule.allows.names().is_some() => Feature::Topics.version(),
-            RuleChange::Add(_) | RuleChange::Remove(_) => Feature::AccessRules.version(),
-        }
-    }
-
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.formed()?;
         check_who_and_why(&self.actor, &self.reason)?;
@@ -66,6 +55,7 @@ impl ChangeRules {
 mod tests {
     use super::*;
     use crate::{Command, command::assert_frozen};
+    use afdg_types::access::Permission;
 
     #[test]
     fn stored_bytes_never_change() {
@@ -90,17 +80,15 @@ mod tests {
         assert_frozen(of(RuleChange::Remove(7)), "011403616e6e0377687908636572743a616e6e010780d095ffbc31");
         let allows = Permission::CallOwn { agents: "t".to_owned(), methods: [].into(), per_second_max: None };
         let own = of(RuleChange::Add(AccessRule { who: "*".to_owned(), allows }));
-        assert_eq!(own.format_version(), 12);
         assert_frozen(own, "011403616e6e0377687908636572743a616e6e00012a060174000080d095ffbc31");
         let names = || "t".to_owned();
-        for (variant, version, allows) in [
-            (3, 7, Permission::Publish(names())),
-            (4, 7, Permission::Read(names())),
-            (5, 7, Permission::Join(names())),
-            (7, 19, Permission::Deploy(names())),
+        for (variant, allows) in [
+            (3, Permission::Publish(names())),
+            (4, Permission::Read(names())),
+            (5, Permission::Join(names())),
+            (7, Permission::Deploy(names())),
         ] {
             let command = of(RuleChange::Add(AccessRule { who: "*".to_owned(), allows }));
-            assert_eq!(command.format_version(), version);
             assert_frozen(
                 command,
                 &format!("011403616e6e0377687908636572743a616e6e00012a0{variant}017480d095ffbc31"),

@@ -10,7 +10,7 @@ use crate::{
     limits::TOPIC_CHANGES_MAX,
 };
 use afdg_types::{
-    Feature, SLOTS, SlotRange, TopicId,
+    SLOTS, SlotRange, TopicId,
     topic_options::TopicOptions,
     topics::{
         REGION_PARTITIONS_MAX, RETAIN_MS_DEFAULT, TOPIC_PARTITIONS_MAX, TOPICS_MAX, Topic, TopicLimits,
@@ -70,7 +70,7 @@ pub enum TopicChange {
     },
 }
 
-/// Each constructor returns the oldest variant that suffices, so that clusters of earlier format versions accept it.
+/// Each constructor returns the shortest variant that suffices, so that a repeated request becomes the same command.
 impl TopicChange {
     pub fn create(name: String, partitions: u32, limits: TopicLimits, options: OptionsChange) -> Self {
         let options = options.applied_to(TopicOptions::default());
@@ -107,18 +107,6 @@ pub struct TopicChanged {
 }
 
 impl ChangeTopics {
-    pub(super) fn format_version(&self) -> u32 {
-        match self.change {
-            TopicChange::Create { .. }
-            | TopicChange::Update { .. }
-            | TopicChange::Delete { .. }
-            | TopicChange::Restore(_) => Feature::Topics.version(),
-            TopicChange::CreateWithOptions { .. }
-            | TopicChange::UpdateWithOptions { .. }
-            | TopicChange::RestoreWithOptions { .. } => Feature::TopicOptions.version(),
-        }
-    }
-
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         let Self { actor, reason, request_id, change, at_ms } = self;
         if !state.is_placed() {
@@ -154,7 +142,7 @@ impl ChangeTopics {
         };
         let mut action = format!("{verb} the topic {}", describe(&topic));
         if matches!(change, TopicChange::Delete { .. }) {
-            let keeps_pauses = Feature::LastingPauses.is_in(state.format_version());
+            let keeps_pauses = state.has_lasting_pauses();
             action += &state.remove_definitions(at_ms, |all| {
                 if keeps_pauses {
                     keep_pauses(all, &topic);

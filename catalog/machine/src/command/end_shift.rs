@@ -2,7 +2,6 @@
 //! source that has withdrawn before its seal, without which the target adopts nothing.
 
 use crate::{CatalogState, Refusal, Reply};
-use afdg_types::Feature;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +16,7 @@ impl EndShift {
     /// Returns `true` if even a catalog that is older than its regions records this end. The verification of its slots
     /// needs leaders, and a source that leads with data from before its seal would serve outdated rows meanwhile.
     pub fn needs_no_verification(&self, state: &CatalogState) -> bool {
-        self.is_adopted && state.has(Feature::Provenance)
+        self.is_adopted && state.has_provenance()
     }
 
     pub(crate) fn apply(self, state: &mut CatalogState) -> Result<Reply, Refusal> {
@@ -40,7 +39,7 @@ impl EndShift {
                 (refusals.count, refusals.last_ms) = (refusals.count.saturating_add(1), at_ms);
             }
         }
-        if state.has(Feature::Provenance) {
+        if state.has_provenance() {
             let source = state.provenance.entry(shift.from).or_default();
             source.returned = source.returned.difference(&shift.slots);
             if is_adopted {

@@ -97,6 +97,7 @@ pub use upgrade_cluster::UpgradeCluster;
 use afdg_types::{
     Feature,
     encoding::{self, DecodeError, EncodeError},
+    limits::FORMAT_VERSION_MIN,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -162,50 +163,18 @@ impl Command {
     /// Returns the format version that the cluster needs before this command may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            // These bring a cluster to the floor.
             Command::FormCluster(_)
             | Command::RegisterNode(_)
             | Command::SetNodeState(_)
-            | Command::PlaceRegions(_)
-            | Command::RegionReady(_)
             | Command::PutServer(_)
             | Command::NoteProgress(_)
-            | Command::RaiseFormat(_)
-            | Command::RemoveType(_) => 1,
-            Command::SetClusterSettings(command) => command.format_version(),
-            Command::SetTypeLimits(command) => command.format_version(),
-            Command::StartMove(_)
-            | Command::EndMove(_)
-            | Command::PreferLeaders(_)
-            | Command::DrainNode(_)
-            | Command::ForgetNode(_)
-            | Command::RecoverRegion(_)
-            | Command::EndRecovery(_)
-            | Command::RemoveServer(_) => Feature::Moves.version(),
-            Command::ChangeRules(command) => command.format_version(),
-            Command::Rebuild(_) => Feature::CatalogRebuild.version(),
-            Command::PlacePerNode(_)
-            | Command::SplitRegion(_)
-            | Command::MergeRegion(_)
-            | Command::AddRegions(_)
-            | Command::DissolveRegions(_)
-            | Command::KeepRegions(_)
-            | Command::RemoveRegion(_)
-            | Command::StartShift(_)
-            | Command::EndShift(_)
-            | Command::FindRegions(_)
-            | Command::AssignSlots(_) => Feature::Shifts.version(),
-            Command::RepairSlots(_) => Feature::Provenance.version(),
-            Command::InterruptShift(_) | Command::CancelChanges(_) => Feature::Cancellations.version(),
-            Command::ChangeTopics(command) => command.format_version(),
-            Command::ChangeProperties(_) => Feature::TopicProperties.version(),
-            Command::ChangeDefinitions(command) => command.change.format_version(),
-            Command::RestoreDefinitions(_) => Feature::Definitions.version(),
-            Command::ChangeApp(_) | Command::RestoreApps(_) => Feature::Apps.version(),
-            Command::ChangePause(_) | Command::NoteCrash(_) => Feature::Holds.version(),
-            Command::SetNodeVersions(_) => Feature::TypeVersions.version(),
-            Command::RecordAction(command) => command.format_version(),
-            // Proposed only after all catalog servers have announced version 4 or later.
-            Command::UpgradeCluster(_) => 1,
+            | Command::RaiseFormat(_) => FIRST_FORMAT_VERSION,
+            Command::RecordAction(RecordAction {
+                action: AdminAction::Many { kind: ManyAction::PurgeNodes, .. },
+                ..
+            }) => Feature::Erasure.version(),
+            _ => FORMAT_VERSION_MIN,
         }
     }
 

@@ -6,10 +6,7 @@ use crate::{
     AuditRecord, CATALOG_ACTOR, CatalogState, Progress, Refusal, Reply,
     limits::{NODES_MAX, REGIONS_MAX},
 };
-use afdg_types::{
-    Feature,
-    access::{AccessRule, Permission},
-};
+use afdg_types::access::{AccessRule, Permission};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +52,7 @@ impl Rebuild {
         state.epoch.0 += EPOCHS_SKIPPED;
         state.skip_revisions(self.at_ms);
         state.skip_releases(self.at_ms);
-        if state.has(Feature::Shifts) && state.is_placed() {
+        if state.has_shifts() && state.is_placed() {
             // Shift numbers can't be skipped like ids: regions would take the copy's slots as newer than their own.
             state.reshaping.is_unverified = true;
             state.skip_region_ids(state.last_region() + u64::from(REGIONS_MAX));

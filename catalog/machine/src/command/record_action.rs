@@ -7,7 +7,7 @@ use crate::{
     AuditRecord, CatalogState, Refusal, Reply,
     limits::{ACTION_PART_BYTES_MAX, ACTOR_BYTES_MAX, REASON_BYTES_MAX},
 };
-use afdg_types::{Feature, NodeId, RegionId};
+use afdg_types::{NodeId, RegionId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -102,33 +102,6 @@ impl fmt::Display for AdminAction {
 }
 
 impl RecordAction {
-    /// Returns the format version in which the action exists.
-    pub(super) fn format_version(&self) -> u32 {
-        match self.action {
-            AdminAction::Many { kind: ManyAction::ImportAgents | ManyAction::RestoreBackup, .. } => {
-                Feature::Restores.version()
-            }
-            AdminAction::Many {
-                kind:
-                    ManyAction::SeekGroup
-                    | ManyAction::PauseGroup
-                    | ManyAction::ResumeGroup
-                    | ManyAction::DeleteGroup,
-                ..
-            } => Feature::Topics.version(),
-            AdminAction::Many { kind: ManyAction::DeleteRecords, .. } => Feature::TopicOptions.version(),
-            AdminAction::Many { kind: ManyAction::RetryMessages, .. } => Feature::Workflows.version(),
-            AdminAction::Many { kind: ManyAction::CompletePromises | ManyAction::RejectPromises, .. } => {
-                Feature::WorkflowHistory.version()
-            }
-            AdminAction::Many { kind: ManyAction::SetLimit | ManyAction::DeleteLimit, .. } => {
-                Feature::NamedLimits.version()
-            }
-            AdminAction::Many { kind: ManyAction::PurgeNodes, .. } => Feature::Erasure.version(),
-            AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
-        }
-    }
-
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.formed()?;
         check_who_and_why(&self.actor, &self.reason)?;

@@ -4,7 +4,7 @@
 
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply};
-use afdg_types::{Feature, NodeId, RegionId};
+use afdg_types::{NodeId, RegionId};
 use serde::{Deserialize, Serialize};
 
 /// The proposer has checked that the region has no leader.
@@ -23,7 +23,7 @@ impl RecoverRegion {
         let Self { region, from, actor, reason, at_ms } = self;
         check_who_and_why(&actor, &reason)?;
         // The survivor may be a replica that has moved away, or one that was being added.
-        let may_be_unlisted = state.has(Feature::Provenance) && state.nodes.contains_key(&from);
+        let may_be_unlisted = state.has_provenance() && state.nodes.contains_key(&from);
         let held = state.regions.get_mut(&region).ok_or(Refusal::UnknownRegion { region })?;
         if !held.replicas.contains(&from) && !may_be_unlisted {
             return Err(Refusal::NotAReplica { node: from, region });

@@ -2,7 +2,7 @@
 
 use super::{RequestedBy, add_regions::name_regions, record_action::check_who_and_why};
 use crate::{AuditRecord, CATALOG_ACTOR, CatalogState, Refusal, Region, RegionPhase, Reply};
-use afdg_types::{Epoch, Feature, NodeId, RegionId, SlotSet, shift::Provenance};
+use afdg_types::{Epoch, NodeId, RegionId, SlotSet, shift::Provenance};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -48,9 +48,8 @@ impl RepairSlots {
 
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.check_shifts()?;
-        let version = state.format_version();
-        if !Feature::Provenance.is_in(version) {
-            return Err(Refusal::FormatNotReady { version });
+        if !state.has_provenance() {
+            return Err(Refusal::FormatNotReady { version: state.format_version() });
         }
         if self.epoch != state.epoch || !self.revived.keys().all(|id| state.was_removed(*id)) {
             return Err(Refusal::Outdated);

@@ -16,11 +16,6 @@ pub struct SetClusterSettings {
 }
 
 impl SetClusterSettings {
-    /// Returns the format version in which all of these settings exist.
-    pub(super) fn format_version(&self) -> u32 {
-        self.settings.keys().map(|setting| setting.format_version()).max().unwrap_or(1)
-    }
-
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         let invalid = |problem| Refusal::Invalid { field: "settings", problem };
         state.formed()?;

@@ -17,10 +17,6 @@ pub struct SetTypeLimits {
 }
 
 impl SetTypeLimits {
-    pub(crate) fn format_version(&self) -> u32 {
-        self.limits.keys().map(|limit| limit.format_version()).max().unwrap_or(1)
-    }
-
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.formed()?;
         check_who_and_why(&self.actor, &self.reason)?;
@@ -78,8 +74,6 @@ mod tests {
                 at_ms: 0,
             })
         };
-        assert_eq!(command(TypeLimit::TurnMs).format_version(), 1);
-        assert_eq!(command(TypeLimit::HistoryMessages).format_version(), 6);
         assert_frozen(command(TypeLimit::HistoryMessages), "0106000000010b0000");
     }
 

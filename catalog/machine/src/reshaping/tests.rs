@@ -7,7 +7,7 @@ use crate::{
     RegionPhase, RegionReady, RegionReport, RegisterNode, RequestedBy, SetClusterSettings, SetNodeState,
     Space, SplitRegion, StartMove,
 };
-use afdg_types::{ClusterId, ClusterSetting, Feature, NodeId};
+use afdg_types::{ClusterId, ClusterSetting, NodeId, limits::FORMAT_VERSION_MIN};
 use bytes::Bytes;
 
 const GIB: u64 = 1 << 30;
@@ -41,7 +41,7 @@ impl Grid {
         let (cluster, wanted) = (ClusterId("0".repeat(32)), if regions == 0 { 64 } else { regions });
         grid.run(Command::FormCluster(FormCluster { cluster, regions: wanted, replicas: 3, at_ms }));
         grid.join(nodes);
-        grid.run(Command::RaiseFormat(RaiseFormat { version: Feature::Shifts.version(), at_ms }));
+        grid.run(Command::RaiseFormat(RaiseFormat { version: FORMAT_VERSION_MIN, at_ms }));
         grid.run(match regions {
             0 => Command::PlacePerNode(PlacePerNode { nodes_min: 3, at_ms }),
             _ => Command::PlaceRegions(PlaceRegions { nodes_min: 3, at_ms }),
@@ -67,9 +67,8 @@ impl Grid {
     }
 
     fn join(&mut self, nodes: u64) {
-        (0..nodes).for_each(|_| {
-            self.register(format!("n{}", self.state().node_id_last + 1), Feature::Shifts.version())
-        });
+        (0..nodes)
+            .for_each(|_| self.register(format!("n{}", self.state().node_id_last + 1), FORMAT_VERSION_MIN));
     }
 
     fn register(&mut self, name: String, format_version: u32) {
@@ -279,7 +278,7 @@ fn a_node_that_fails_or_is_replaced_causes_no_shift() {
     let mut grid = Grid::new(4, 0);
     grid.kill(1);
     assert_eq!(grid.settle().shifts, 0);
-    grid.register("n1".to_owned(), Feature::Shifts.version());
+    grid.register("n1".to_owned(), FORMAT_VERSION_MIN);
     grid.kill(2);
     grid.join(1);
     assert_eq!(grid.settle().shifts, 0);
@@ -298,7 +297,7 @@ fn automatic_shifts_wait_but_drains_do_not() {
     let obstacles: [fn(&mut Grid); 4] = [
         |grid| grid.conditions.is_restoring = true,
         |grid| grid.conditions.short = grid.usable().into_iter().collect(),
-        |grid| grid.register("newer".to_owned(), Feature::Shifts.version() + 1),
+        |grid| grid.register("newer".to_owned(), FORMAT_VERSION_MIN + 1),
         |grid| grid.set(ClusterSetting::RegionsPerNode, 0),
     ];
     for obstacle in obstacles {

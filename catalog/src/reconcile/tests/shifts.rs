@@ -7,31 +7,16 @@ use crate::{
 };
 use afdg_catalog_machine::{FindRegions, MergeRegion, RequestedBy, SplitRegion};
 use afdg_types::{
-    Feature, Slot, SlotRange, SlotSet,
+    Slot, SlotRange, SlotSet,
     shift::{Ownership, Transfer},
 };
 
-/// Returns a catalog without a configured number of regions, with two nodes.
-fn default_cluster() -> Catalog {
-    let mut catalog = Catalog { bootstrap: Bootstrap { regions: 0, ..BOOTSTRAP }, ..Catalog::new() };
-    assert_eq!(catalog.go(0), ["form"]);
-    catalog.register("a");
-    catalog.register("b");
-    assert!(catalog.go(0).is_empty(), "the format version is not known yet");
-    catalog
-}
-
 /// Returns a catalog with two fixed regions, of which each node leads one.
 fn two_regions() -> Catalog {
-    two_regions_of(FORMAT_VERSION)
-}
-
-fn two_regions_of(version: u32) -> Catalog {
     let mut catalog = Catalog::new();
     catalog.go(0);
     catalog.register("a");
     catalog.register("b");
-    catalog.raise(version);
     catalog.go(0);
     catalog.owns(1, 1, &[(0, 0, 8_191)]);
     catalog.owns(2, 2, &[(0, 8_192, 16_383)]);
@@ -42,10 +27,6 @@ fn two_regions_of(version: u32) -> Catalog {
 impl Catalog {
     fn state(&self) -> Arc<CatalogState> {
         Arc::clone(&self.log.state.borrow())
-    }
-
-    fn raise(&self, version: u32) {
-        self.log.apply(Command::RaiseFormat(RaiseFormat { version, at_ms: 1 }));
     }
 
     /// Lets `node` report that it leads `region`, which holds these ranges, each since the shift with the given number.
@@ -67,18 +48,14 @@ impl Catalog {
 }
 
 #[test]
-fn a_default_cluster_has_one_region_per_node_if_its_servers_can_shift() {
-    for (version, command, regions) in [(FORMAT_VERSION, "place per node", 2), (8, "place", 64)] {
-        let catalog = default_cluster();
-        catalog.raise(version);
-        assert_eq!(catalog.go(0), [command]);
-        let state = catalog.state();
-        assert_eq!((state.regions.len(), state.cluster.as_ref().unwrap().regions_wanted), (regions, 64));
-    }
-    let catalog = default_cluster();
-    let late =
-        next_placement(&catalog.state(), &catalog.view, catalog.start + FORMAT_WAIT, catalog.bootstrap, 1);
-    assert!(matches!(late, Some(Command::PlaceRegions(_))));
+fn a_default_cluster_has_one_region_per_node() {
+    let mut catalog = Catalog { bootstrap: Bootstrap { regions: 0, ..BOOTSTRAP }, ..Catalog::new() };
+    catalog.go(0);
+    catalog.register("a");
+    catalog.register("b");
+    assert_eq!(catalog.go(0), ["raise", "place per node"]);
+    let state = catalog.state();
+    assert_eq!((state.regions.len(), state.cluster.as_ref().unwrap().regions_wanted), (2, 64));
 }
 
 #[test]
@@ -156,22 +133,20 @@ fn a_catalog_that_is_older_than_its_regions_learns_their_slots() {
 
 #[test]
 fn an_older_catalog_takes_adopted_slots_from_their_source_before_any_region_has_a_leader() {
-    for (version, owner) in [(FORMAT_VERSION, 2), (Feature::Provenance.version() - 1, 1)] {
-        let mut catalog = two_regions_of(version);
-        let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
-        let merge = MergeRegion { region: RegionId(1), into: None, requested_by, at_ms: 0 };
-        catalog.log.apply(Command::MergeRegion(merge));
-        assert_eq!(catalog.go(0), ["shift 1: 1 -> 2"]);
-        catalog.log.apply(Command::FindRegions(FindRegions { regions: Default::default(), at_ms: 0 }));
+    let mut catalog = two_regions();
+    let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
+    let merge = MergeRegion { region: RegionId(1), into: None, requested_by, at_ms: 0 };
+    catalog.log.apply(Command::MergeRegion(merge));
+    assert_eq!(catalog.go(0), ["shift 1: 1 -> 2"]);
+    catalog.log.apply(Command::FindRegions(FindRegions { regions: Default::default(), at_ms: 0 }));
 
-        // A recovery from this replica, which lacks the seal, would serve outdated rows.
-        catalog.owns(1, 1, &[(0, 0, 8_191)]).leads = false;
-        catalog.owns(2, 2, &[(0, 8_192, 16_383), (1, 0, 8_191)]).leads = false;
-        catalog.go(0);
-        let state = catalog.state();
-        assert_eq!(state.region_of(Slot(0)), Some(RegionId(owner)));
-        assert!(state.reshaping.is_unverified && !state.was_removed(RegionId(1)));
-    }
+    // A recovery from this replica, which lacks the seal, would serve outdated rows.
+    catalog.owns(1, 1, &[(0, 0, 8_191)]).leads = false;
+    catalog.owns(2, 2, &[(0, 8_192, 16_383), (1, 0, 8_191)]).leads = false;
+    catalog.go(0);
+    let state = catalog.state();
+    assert_eq!(state.region_of(Slot(0)), Some(RegionId(2)));
+    assert!(state.reshaping.is_unverified && !state.was_removed(RegionId(1)));
 }
 
 #[test]

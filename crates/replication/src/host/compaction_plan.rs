@@ -42,8 +42,6 @@ pub(super) struct Room {
     pub spare_bytes: u64,
     /// The server refuses writes.
     pub is_short: bool,
-    /// The cluster's format version allows a copy.
-    pub may_copy: bool,
 }
 
 impl Room {
@@ -109,7 +107,7 @@ impl CompactionPlan {
             Decision::Wait
         } else if works_in_place {
             Decision::Compact(CompactionMethod::InPlace { file_bytes: in_place_bytes })
-        } else if room.may_copy && room.fits_copy(usage) {
+        } else if room.fits_copy(usage) {
             Decision::Compact(CompactionMethod::Copy)
         } else {
             Decision::NeedsCopy { bytes: least_bytes }
@@ -170,8 +168,8 @@ mod tests {
     use Decision::{Compact, NeedsCopy, Wait};
 
     const MIB: u64 = 1 << 20;
-    const ROOMY: Room = Room { spare_bytes: u64::MAX, is_short: false, may_copy: true };
-    const FULL: Room = Room { spare_bytes: 100 * MIB, is_short: true, may_copy: true };
+    const ROOMY: Room = Room { spare_bytes: u64::MAX, is_short: false };
+    const FULL: Room = Room { spare_bytes: 100 * MIB, is_short: true };
     const COPY: Decision = Compact(CompactionMethod::Copy);
 
     /// A store with 1,000 MiB of rows in a file of 1,600 MiB.
@@ -225,7 +223,6 @@ mod tests {
         assert_eq!(store.after(1, 400, FULL), NeedsCopy { bytes: 744 * MIB });
         assert_eq!(store.after(20, 40, FULL), Wait);
         assert_eq!(store.after(10, 40, FULL), COPY);
-        assert_eq!(store.after(1, 40, Room { may_copy: false, ..FULL }), NeedsCopy { bytes: 78 * MIB });
     }
 
     #[test]

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -22,8 +22,6 @@ type Answer = oneshot::Sender<Result<(), String>>;
 /// The state that the compactor shares with its server.
 #[derive(Default)]
 pub(super) struct CompactionStatus {
-    /// See [`super::ReplicaHost::allow_copies_of_rows`].
-    pub may_copy: AtomicBool,
     pub live_bytes: AtomicU64,
     pub file_bytes: AtomicU64,
     requested: Mutex<Option<Answer>>,
@@ -92,11 +90,7 @@ impl Compactor {
         };
         self.status.live_bytes.store(usage.live_bytes, Relaxed);
         self.status.file_bytes.store(usage.file_bytes, Relaxed);
-        let room = Room {
-            spare_bytes: self.disk.spare_bytes(),
-            is_short: self.disk.is_short(),
-            may_copy: self.status.may_copy.load(Relaxed),
-        };
+        let room = Room { spare_bytes: self.disk.spare_bytes(), is_short: self.disk.is_short() };
         self.store.set_tight(!room.fits_copy(usage));
         if usage.retired_trees > 0 && self.running.is_none() {
             let store = Arc::clone(&self.store);
@@ -120,7 +114,6 @@ impl Compactor {
         self.answer = self.status.requested.lock().take_if(|_| usage.retired_trees == 0);
         let decision = match self.answer {
             None => plan.decide(usage, room, began),
-            Some(_) if !room.may_copy => return Err("that needs format version 8".to_owned()),
             Some(_) if !room.fits_copy(usage) => {
                 let [needed, spare] =
                     [copy_bytes(usage), room.spare_bytes].map(|bytes| bytes.div_ceil(1 << 20));
@@ -133,8 +126,12 @@ impl Compactor {
             Decision::NeedsCopy { .. } if self.has_warned => {}
             Decision::NeedsCopy { bytes: needed_bytes } => {
                 self.has_warned = true;
-                let needs = if room.may_copy { "free disk space" } else { "format version 8" };
-                tracing::warn!(live_bytes, file_bytes, needed_bytes, "compacting the rows needs {needs}");
+                tracing::warn!(
+                    live_bytes,
+                    file_bytes,
+                    needed_bytes,
+                    "compacting the rows needs free disk space"
+                );
             }
             Decision::Compact(method) => {
                 self.has_warned = false;

@@ -4,13 +4,7 @@ use super::group_logs::GroupLogs;
 use crate::DiskSpace;
 use afdg_runtime::Blocking;
 use afdg_types::planted::{Bug, planted};
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// A group is *stalled* if it has purged nothing in this many rounds of checkpoints. A purge takes two.
 const STALLED_ROUNDS: u32 = 3;
@@ -19,21 +13,14 @@ pub(super) struct LogCleaner<'a> {
     logs: &'a GroupLogs,
     threads: Arc<dyn Blocking>,
     disk: DiskSpace,
-    /// See [`super::ReplicaHost::allow_carried_entries`].
-    may_carry: &'a AtomicBool,
     /// For each group in the oldest segment: the index of its first entry, and for how many rounds that has been the first.
     stalls: BTreeMap<u64, (u64, u32)>,
     has_warned: bool,
 }
 
 impl<'a> LogCleaner<'a> {
-    pub fn new(
-        logs: &'a GroupLogs,
-        threads: Arc<dyn Blocking>,
-        disk: DiskSpace,
-        may_carry: &'a AtomicBool,
-    ) -> Self {
-        Self { logs, threads, disk, may_carry, stalls: BTreeMap::new(), has_warned: false }
+    pub fn new(logs: &'a GroupLogs, threads: Arc<dyn Blocking>, disk: DiskSpace) -> Self {
+        Self { logs, threads, disk, stalls: BTreeMap::new(), has_warned: false }
     }
 
     /// Frees the oldest segments that only stalled groups need. Called after each round of checkpoints that should have
@@ -42,7 +29,7 @@ impl<'a> LogCleaner<'a> {
     /// The log may exceed `bytes_wanted` by one and a half times the stalled entries. So carrying writes at most two bytes
     /// for each byte that it frees.
     pub async fn work(&mut self, bytes_wanted: u64, log_bytes: impl Fn(u64) -> usize) {
-        if !self.may_carry.load(Relaxed) || planted(Bug::LogStaysPinned) {
+        if planted(Bug::LogStaysPinned) {
             return;
         }
         let wal = self.logs.wal();

@@ -20,7 +20,7 @@ use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout},
 };
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 /// Timeout for one request, which may wait for the peer's rate limit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -284,11 +284,7 @@ impl Source {
             let request = ListSegmentsRequest { group: self.group, to: self.server, from };
             let page =
                 self.call(request, |mut client, request| async move { client.list_segments(request).await });
-            let page = match page.await {
-                // A program without topics.
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => break,
-                page => page?,
-            };
+            let page = page.await?;
             applied.push(applied_in(&page.meta)?);
             let page = codec::decode_range(&page.range)?;
             for (key, value) in &page.rows {
@@ -342,9 +338,6 @@ impl Source {
                 Ok(Ok(response)) => {
                     *self.client.lock().await = Some(client);
                     return Ok(response.into_inner());
-                }
-                Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                    return Err(io::ErrorKind::Unsupported.into());
                 }
                 Ok(Err(status)) => io::Error::other(status.message().to_owned()),
                 Err(elapsed) => elapsed.into(),

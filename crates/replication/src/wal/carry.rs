@@ -25,8 +25,7 @@ pub(super) struct OldEntry {
 }
 
 impl Wal {
-    /// Carries the entries of the oldest segment to the newest one. Programs before format version 14 can't open the log
-    /// afterwards.
+    /// Carries the entries of the oldest segment to the newest one.
     ///
     /// # Errors
     /// If the segment can't be read, or if its remaining entries are larger than `bytes_max`. The log remains usable.

@@ -13,8 +13,8 @@
 use super::record::{number, number_u32};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The version of a segment without carried entries.
-pub(super) const FIRST_VERSION: u32 = 1;
+/// Segments of this version have no carried entries, and are otherwise the same.
+const FIRST_VERSION: u32 = 1;
 pub(super) const FORMAT_VERSION: u32 = 2;
 pub(super) const HEADER_BYTES: usize = 28;
 const MAGIC: &[u8; 8] = b"AFDG-WAL";

@@ -5,7 +5,7 @@ use super::{
     carry::OldEntry,
     ledger::{Group, Ledger, Segment},
     record::{Body, Record},
-    segment::{FIRST_VERSION, FORMAT_VERSION, HEADER_BYTES, Header, file_name},
+    segment::{FORMAT_VERSION, HEADER_BYTES, Header, file_name},
 };
 use afdg_runtime::AppendFile;
 use afdg_types::planted::{Bug, planted};
@@ -79,8 +79,6 @@ pub(super) struct Writer {
     committed: BTreeSet<u64>,
     /// Set when an old segment may have become deletable.
     sweep: bool,
-    /// Format version of new segments. Raised by the first carried entry, so that earlier programs can read the log until then.
-    version: u32,
 }
 
 /// One batch, ready to be written.
@@ -105,7 +103,7 @@ impl Writer {
         active: Option<Active>,
     ) -> Self {
         let (buffer, committed) = (BytesMut::new(), BTreeSet::new());
-        Self { options, shared, ops, failure, active, buffer, committed, sweep: true, version: FIRST_VERSION }
+        Self { options, shared, ops, failure, active, buffer, committed, sweep: true }
     }
 
     /// Runs until all handles are dropped or one of them is closed. Writes everything that was queued before.
@@ -205,10 +203,7 @@ impl Writer {
             }
             return batch;
         }
-        let mut ends_segment = ops.iter().any(|op| matches!(op, Op::EndSegment));
-        if self.version < FORMAT_VERSION && ops.iter().any(|op| matches!(op, Op::Carry { .. })) {
-            (self.version, ends_segment) = (FORMAT_VERSION, true);
-        }
+        let ends_segment = ops.iter().any(|op| matches!(op, Op::EndSegment));
         batch.starts = self.start_segment(&mut ledger, ends_segment);
         let sequence = ledger.next_sequence();
         let (segment, offset) =
@@ -253,7 +248,7 @@ impl Writer {
         }
         let first_sequence = ledger.next_sequence();
         let states = ledger.groups.len() as u32;
-        Header { version: self.version, states, first_sequence }.encode(&mut self.buffer);
+        Header { version: FORMAT_VERSION, states, first_sequence }.encode(&mut self.buffer);
         debug_assert_eq!(self.buffer.len(), HEADER_BYTES);
         for (&group, state) in &ledger.groups {
             Record::new(group, Body::State(state.state())).encode(&mut self.buffer);

@@ -10,7 +10,7 @@ use afdg_proto::pb::{
     internal::CheckReleaseRequest,
 };
 use afdg_types::{
-    Feature, GridError,
+    GridError,
     apps::{App, AppChange, Apps, Release},
 };
 use std::{sync::Arc, time::Duration};
@@ -87,13 +87,10 @@ impl Work<'_> {
     }
 
     async fn read_or_recall(&self) -> Arc<Apps> {
-        let routes = self.router.routes();
-        if routes.has(Feature::Apps)
-            && let Ok(apps) = self.catalog.read_apps(CATALOG_WITHIN.min(self.time_left() / 2)).await
-        {
+        if let Ok(apps) = self.catalog.read_apps(CATALOG_WITHIN.min(self.time_left() / 2)).await {
             return Arc::new(apps);
         }
-        Arc::clone(&routes.apps)
+        Arc::clone(&self.router.routes().apps)
     }
 }
 

@@ -141,7 +141,6 @@ impl Work<'_> {
     }
 
     async fn read(&self) -> Result<Apps, GridError> {
-        afdg_types::apps::check_format_version(self.router.routes().format_version)?;
         self.catalog.read_apps(self.time_left()).await
     }
 

@@ -22,9 +22,6 @@ use std::{
 };
 use tokio::time::Instant;
 
-const EARLIER_PROGRAM: &str =
-    "the node's program is older than apps; update it, and run `afdg cluster upgrade`";
-
 /// A node, and its answer unless it is not live.
 struct Asked<T> {
     id: NodeId,
@@ -104,9 +101,6 @@ impl Work<'_> {
                 Some(Ok(answer)) => accepted.push((name, answer)),
                 Some(Err(error)) if error.reason == Reason::InvalidRequest => {
                     refusals.entry(error.message).or_default().push(name)
-                }
-                Some(Err(error)) if error.reason == Reason::UnknownMethod => {
-                    refusals.entry(EARLIER_PROGRAM.to_owned()).or_default().push(name)
                 }
                 Some(Err(_)) | None => {}
             }

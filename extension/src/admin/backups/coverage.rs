@@ -14,10 +14,21 @@ const SHIFTING_RETRY_AFTER_MS: u64 = 50;
 pub(super) struct Coverage(BTreeMap<RegionId, SlotSet>);
 
 impl Coverage {
-    /// Adds a region's report. Earlier nodes report no slots, but their clusters have no shifts, so the routes are right.
-    pub(super) fn add(&mut self, region: RegionId, reported: Option<&SlotList>, routes: &Routes) {
-        let slots =
-            reported.map_or_else(|| routed_slots(routes, region), |list| slots_from_wire(&list.spans));
+    /// Returns the slots that the routes list.
+    pub(super) fn of_routes(routes: &Routes) -> Self {
+        Self(
+            routes
+                .regions
+                .keys()
+                .map(|id| (*id, routed_slots(routes, *id)))
+                .filter(|(_, slots)| !slots.is_empty())
+                .collect(),
+        )
+    }
+
+    /// Adds a region's report.
+    pub(super) fn add(&mut self, region: RegionId, reported: Option<&SlotList>) {
+        let slots = reported.map(|list| slots_from_wire(&list.spans)).unwrap_or_default();
         if !slots.is_empty() {
             self.0.insert(region, slots);
         }
@@ -75,7 +86,7 @@ mod tests {
         let mut coverage = Coverage::default();
         for (region, &(first, last)) in (1..).zip(ranges) {
             let list = SlotList { spans: vec![SlotSpan { first, last }] };
-            coverage.add(RegionId(region), Some(&list), &Routes::default());
+            coverage.add(RegionId(region), Some(&list));
         }
         coverage.check(&SlotRange { first: Slot(0), last: Slot(9) }.into()).is_ok()
     }

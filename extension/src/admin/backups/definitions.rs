@@ -11,7 +11,7 @@ use afdg_proto::pb::{
     internal::{BackedUpApps, BackedUpDefinitions, RestoreAppsRequest},
 };
 use afdg_router::Router;
-use afdg_types::{Epoch, Feature, GridError, Reason};
+use afdg_types::{Epoch, GridError, Reason};
 use prost::Message;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,8 +21,6 @@ pub(super) struct CatalogRestore<'a> {
     catalog: &'a CatalogClient,
     request: &'a BeginRestoreRequest,
     until: Instant,
-    /// Catalogs of earlier format versions can't replace topics. Their nodes declare none.
-    can_replace: bool,
 }
 
 impl<'a> CatalogRestore<'a> {
@@ -32,36 +30,11 @@ impl<'a> CatalogRestore<'a> {
         request: &'a BeginRestoreRequest,
         until: Instant,
     ) -> Self {
-        let can_replace = router.routes().has(Feature::Definitions);
-        Self { router, catalog, request, until, can_replace }
+        Self { router, catalog, request, until }
     }
 
-    /// Precedes the closing of the regions. `has_begun` tells whether an earlier attempt has closed any.
-    pub(super) async fn before_closing(&self, has_begun: bool) -> Result<(), GridError> {
-        if self.can_replace {
-            return self.replace(true).await;
-        }
-        // Topics are restored before any region closes. Don't repeat that: an operator may have changed them since.
-        let Some(topics) = self.request.topics.clone().filter(|_| !has_begun) else { return Ok(()) };
-        let present = self.catalog.read_topics(self.time_left()).await?;
-        if present.last_id > 0 && present != topics {
-            let text = "the cluster has or had other topics: run 'afdg cluster upgrade', or restore into a new cluster";
-            return Err(GridError::new(Reason::InvalidRequest, text));
-        }
-        if !self.request.dry_run {
-            let (actor, reason) = (self.request.actor.clone(), self.request.reason.clone());
-            let epoch = self.catalog.restore_topics(topics, actor, reason, self.time_left()).await?;
-            await_routes(self.router, epoch, self.until).await;
-        }
-        Ok(())
-    }
-
-    /// Follows the closing of all regions.
-    pub(super) async fn after_closing(&self) -> Result<(), GridError> {
-        if self.can_replace { self.replace(false).await } else { Ok(()) }
-    }
-
-    async fn replace(&self, dry_run: bool) -> Result<(), GridError> {
+    /// Replaces the definitions once all regions are closed. A dry run checks that before they close.
+    pub(super) async fn replace(&self, dry_run: bool) -> Result<(), GridError> {
         self.replace_apps(dry_run).await?;
         let BeginRestoreRequest { backup, topics, definitions, actor, reason, .. } = self.request;
         if topics.is_none() && definitions.is_empty() {
@@ -101,9 +74,6 @@ pub(super) async fn await_restored_routes(
     catalog: &CatalogClient,
     until: Instant,
 ) -> Result<Epoch, GridError> {
-    if !router.routes().has(Feature::Definitions) {
-        return Ok(Epoch(0));
-    }
     let epoch = catalog.read_topics_epoch(until.saturating_duration_since(Instant::now())).await?;
     let informed = await_routes(router, epoch, until).await;
     let routes = router.routes();

@@ -8,7 +8,7 @@ use super::{
     definitions::{CatalogRestore, await_restored_routes},
     ready_routes,
 };
-use afdg_catalog_client::{CatalogClient, Routes};
+use afdg_catalog_client::CatalogClient;
 use afdg_proto::pb::{
     admin::{
         BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, FinishRestoreResponse,
@@ -21,7 +21,7 @@ use afdg_proto::pb::{
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
-use afdg_types::{CallError, Epoch, Feature, GridError, Reason, RegionId, SLOTS, SlotSet};
+use afdg_types::{CallError, Epoch, GridError, Reason, RegionId, SLOTS, SlotSet};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -41,7 +41,7 @@ pub(super) async fn begin(
 ) -> Result<BeginRestoreResponse, CallError> {
     let BeginRestoreRequest { ref backup, time_ms, format_version, dry_run, .. } = request;
     let routes = ready_routes(router)?;
-    check_format(routes.format_version, format_version.max(Feature::Restores.version()))?;
+    check_format(routes.format_version, format_version)?;
     let checked = check_all(router, backup, until).await?;
     if is_written(&checked) {
         let is_finished = !checked.iter().any(|(_, state)| is_restoring(state));
@@ -49,7 +49,7 @@ pub(super) async fn begin(
             finish_all(router, catalog, backup, &checked, until).await?;
         }
         return Ok(BeginRestoreResponse {
-            regions: routed_owners(&routes),
+            regions: owners(&Coverage::of_routes(&routes)),
             is_finished: is_finished || !dry_run,
             knows_definitions: true,
         });
@@ -59,10 +59,10 @@ pub(super) async fn begin(
         await_shifts(router, until).await?;
     }
     let definitions = CatalogRestore::new(router, catalog, &request, until);
-    definitions.before_closing(begun.is_some()).await?;
+    definitions.replace(true).await?;
     if dry_run {
         return Ok(BeginRestoreResponse {
-            regions: routed_owners(&routes),
+            regions: owners(&Coverage::of_routes(&routes)),
             is_finished: false,
             knows_definitions: true,
         });
@@ -75,9 +75,9 @@ pub(super) async fn begin(
     let age_ms = begun.unwrap_or_else(|| router.now_ms().saturating_sub(time_ms));
     let close = RestoreRegionRequest { time_ms, age_ms, ..step(backup, Step::Begin) };
     let states: Vec<_> = ask_all(router, close, until).await?.into_iter().collect::<Result<_, _>>()?;
-    let covered = restoring_slots(&states, &routes);
+    let covered = restoring_slots(&states);
     covered.check(&SlotSet::all())?;
-    definitions.after_closing().await?;
+    definitions.replace(false).await?;
     await_status(catalog, true, until).await;
     Ok(BeginRestoreResponse { regions: owners(&covered), is_finished: false, knows_definitions: true })
 }
@@ -99,7 +99,7 @@ pub(super) async fn finish(
     until: Instant,
 ) -> Result<FinishRestoreResponse, CallError> {
     let checked = check_all(router, &request.backup, until).await?;
-    if !is_written(&checked) && restoring_slots(&checked, &router.routes()).check(&SlotSet::all()).is_err() {
+    if !is_written(&checked) && restoring_slots(&checked).check(&SlotSet::all()).is_err() {
         let text = "the restore has not begun in all regions; run 'afdg restore' again";
         return Err(GridError::new(Reason::InvalidRequest, text).into());
     }
@@ -161,10 +161,10 @@ fn is_restoring(state: &RestoreRegionResponse) -> bool {
     state.age_ms.is_some() && !state.is_finished
 }
 
-fn restoring_slots(states: &[State], routes: &Routes) -> Coverage {
+fn restoring_slots(states: &[State]) -> Coverage {
     let mut covered = Coverage::default();
     for (region, state) in states.iter().filter(|(_, state)| is_restoring(state)) {
-        covered.add(*region, state.slots.as_ref(), routes);
+        covered.add(*region, state.slots.as_ref());
     }
     covered
 }
@@ -178,12 +178,6 @@ fn owners(covered: &Coverage) -> Vec<u64> {
         }
     }
     owners
-}
-
-fn routed_owners(routes: &Routes) -> Vec<u64> {
-    let mut covered = Coverage::default();
-    routes.regions.keys().for_each(|region| covered.add(*region, None, routes));
-    owners(&covered)
 }
 
 /// Waits until no shift is in progress, so that no region closes while another one can't.
@@ -219,8 +213,7 @@ fn check_format(version: u32, needed: u32) -> Result<(), GridError> {
         "the restore needs format version {needed}, and the cluster has {version}: update all servers, then run \
          'afdg cluster upgrade'"
     );
-    // A new cluster has version 1 only for a moment.
-    Err(GridError::new(if version == 1 { Reason::NotReady } else { Reason::InvalidRequest }, text))
+    Err(GridError::new(Reason::InvalidRequest, text))
 }
 
 fn step(backup: &str, step: Step) -> RestoreRegionRequest {

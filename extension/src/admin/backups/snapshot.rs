@@ -27,7 +27,7 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
 use afdg_types::{
-    CallError, Feature, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet, definitions::Definitions,
+    CallError, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet, limits::FORMAT_VERSION_MIN,
 };
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
@@ -48,10 +48,14 @@ pub(super) async fn create(
     request: CreateSnapshotRequest,
     until: Instant,
 ) -> Result<CreateSnapshotResponse, CallError> {
+    if request.format_version < FORMAT_VERSION_MIN {
+        let text = "this version of afdg would leave parts of the cluster out of its backup; use a newer one";
+        return Err(GridError::new(Reason::InvalidRequest, text).into());
+    }
     let routes = ready_routes(router)?;
     let (wanted, without) = (wanted_slots(&request)?, regions_left_out(&request, &routes)?);
-    let defined = read_definitions(router, catalog, &request, until).await?;
-    let apps = read_apps(router, catalog, &request, until).await?;
+    let defined = read_definitions(catalog, &request, until).await?;
+    let apps = read_apps(catalog, &request, until).await?;
     let id = router.random_u64();
     // Finds the leaders first, so that no region pauses while another one has no leader.
     let (nodes, covered) = prepare_all(router, &routes, id, (&wanted, &without), until).await?;
@@ -65,8 +69,8 @@ pub(super) async fn create(
     let (paused_ms, routes) = (began.elapsed().as_millis() as u64, router.routes());
     let time_ms = router.now_ms();
     // Otherwise, the rows could belong to a generation, a topic or a release that the backup lacks.
-    if !read_definitions(router, catalog, &request, until).await.is_ok_and(|after| after == defined)
-        || !read_apps(router, catalog, &request, until).await.is_ok_and(|after| after == apps)
+    if !read_definitions(catalog, &request, until).await.is_ok_and(|after| after == defined)
+        || !read_apps(catalog, &request, until).await.is_ok_and(|after| after == apps)
     {
         let _ = change_all(router, id, &nodes, Step::Delete).await;
         return Err(GridError::new(
@@ -161,56 +165,29 @@ fn leave_out(
 /// Returns the topics, and the encoded subscriptions and indexes, from the catalog. The routes may lack a topic that has
 /// records, or list one that is half deleted.
 async fn read_definitions(
-    router: &Router,
     catalog: &CatalogClient,
     request: &CreateSnapshotRequest,
     until: Instant,
 ) -> Result<(Option<TopicList>, Bytes), GridError> {
-    if !request.agents.is_empty() || !router.routes().has(Feature::Topics) {
+    if !request.agents.is_empty() {
         return Ok((None, Bytes::new()));
     }
     let (topics, definitions) =
         catalog.read_for_backup(until.saturating_duration_since(Instant::now())).await?;
-    if topics.last_id > 0 && !Feature::Topics.is_in(request.format_version) {
-        let text = "the cluster has topics, which this version of afdg would leave out; use a newer one";
-        return Err(GridError::new(Reason::InvalidRequest, text));
-    }
-    let has_additions =
-        topics.topics.iter().any(|topic| topic.options.is_some() || topic.added_partitions > 0);
-    if has_additions && !Feature::TopicOptions.is_in(request.format_version) {
-        let text = "topics have options or added partitions, which this version of afdg would leave out; use a newer one";
-        return Err(GridError::new(Reason::InvalidRequest, text));
-    }
-    if !definitions.is_empty() && !Feature::Definitions.is_in(request.format_version) {
-        let text = "the cluster has or had subscriptions or indexes, which this version of afdg would leave out; use a newer one";
-        return Err(GridError::new(Reason::InvalidRequest, text));
-    }
-    let has_properties = topics.topics.iter().any(|topic| !topic.properties.is_empty());
-    let has_replays = Definitions::decode(&definitions).is_ok_and(|all| all.additions != Default::default());
-    if (has_properties || has_replays) && !Feature::Replays.is_in(request.format_version) {
-        let text = "the cluster has properties of topics or rebuilt subscriptions, which this version of afdg would leave out; use a newer one";
-        return Err(GridError::new(Reason::InvalidRequest, text));
-    }
     Ok(((topics.last_id > 0).then_some(topics), definitions))
 }
 
 /// Returns the encoded kept releases. Their layers are among the rows.
 async fn read_apps(
-    router: &Router,
     catalog: &CatalogClient,
     request: &CreateSnapshotRequest,
     until: Instant,
 ) -> Result<Bytes, GridError> {
-    if !request.agents.is_empty() || !router.routes().has(Feature::Apps) {
+    if !request.agents.is_empty() {
         return Ok(Bytes::new());
     }
-    match catalog.read_apps_for_backup(until.saturating_duration_since(Instant::now())).await? {
-        Some(_) if !Feature::Apps.is_in(request.format_version) => {
-            let text = "the cluster has apps, which this version of afdg would leave out; use a newer one";
-            Err(GridError::new(Reason::InvalidRequest, text))
-        }
-        apps => Ok(apps.map(|apps| apps.encode_to_vec().into()).unwrap_or_default()),
-    }
+    let apps = catalog.read_apps_for_backup(until.saturating_duration_since(Instant::now())).await?;
+    Ok(apps.map(|apps| apps.encode_to_vec().into()).unwrap_or_default())
 }
 
 /// Finds the regions that serve wanted slots, except those `without`. Returns the leader of each, and their slots.
@@ -235,7 +212,7 @@ async fn prepare_all(
         for (&region, prepared) in regions.iter().zip(try_join_all(requests).await?) {
             let Some((leader, response)) = prepared else { continue };
             nodes.insert(region.0, leader.0);
-            covered.add(region, response.slots.as_ref(), routes);
+            covered.add(region, response.slots.as_ref());
         }
         // The target of a shift is needed only once it may serve the slots, so that its failure blocks nothing before.
         let lacking = wanted.difference(&covered.slots());
@@ -254,7 +231,7 @@ async fn take_all(
 ) -> Result<(), CallError> {
     let mut covered = Coverage::default();
     for (region, taken) in nodes.keys().zip(change_all(router, snapshot, nodes, Step::Take).await?) {
-        covered.add(RegionId(*region), taken.slots.as_ref(), routes);
+        covered.add(RegionId(*region), taken.slots.as_ref());
     }
     covered.check(prepared)?;
     if covered.slots() != *prepared {

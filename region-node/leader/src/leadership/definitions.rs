@@ -6,7 +6,6 @@ use afdg_region_machine::{
     Op,
     op::{FollowDefinitions, Upkeep},
 };
-use afdg_types::Feature;
 
 /// The state of the region's copy of the definitions.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ impl<R> Leadership<R> {
     pub(super) fn follow_definitions(&mut self) {
         let cluster = self.admission.cluster();
         let revision = cluster.definitions.revision;
-        if revision > self.copy.proposed_revision && Feature::Definitions.is_in(cluster.format_version) {
+        if revision > self.copy.proposed_revision {
             self.copy.proposed_revision = revision;
             let op = Op::FollowDefinitions(FollowDefinitions::of(&cluster.definitions));
             self.entries.push(op, Then::DefinitionsFollowed { revision });

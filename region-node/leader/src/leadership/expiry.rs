@@ -3,13 +3,11 @@
 use super::Leadership;
 use crate::{Ticket, effect::Effect, entries::Then, message::Message};
 use afdg_region_machine::{Op, op::MarkIdle};
-use afdg_types::{AgentRef, Feature, GridError, MessageKind, Reason};
+use afdg_types::{AgentRef, GridError, MessageKind, Reason};
 
 impl<R> Leadership<R> {
     pub(super) fn mark_idle(&mut self, ticket: Ticket, agents: Vec<AgentRef>) {
-        if !Feature::Expiry.is_in(self.admission.cluster().format_version)
-            || self.admission.disk_full().is_some()
-        {
+        if self.admission.disk_full().is_some() {
             return self.effects.push(Effect::OperatorDone { ticket, is_done: false });
         }
         let op = MarkIdle { agents, now_ms: self.admission.latest_ms(self.now) };

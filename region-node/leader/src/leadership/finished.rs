@@ -82,21 +82,14 @@ impl<R> Leadership<R> {
 
     /// Deletes the finished messages and the history of a deleted agent, in a cluster that can't erase it yet.
     pub(super) fn forget_finished_of(&mut self, agent: &AgentRef) {
-        if !self.admission.has_workflow_history() {
-            return self.history.forget(agent);
-        }
         let before_ms = self.now.wall_ms() + 1;
         self.forget(ForgetFinished { scope: Scope::Agent(agent.clone()), before_ms, bytes_max: u64::MAX });
     }
 
     /// Checks which types have messages to delete. `now_ms` is the time by which they expire.
     pub(super) fn review_finished(&mut self, now_ms: u64) {
-        if self.admission.has_workflow_history() {
-            self.effects.push(Effect::ReadRows(ReadRows::Finished {
-                now_ms,
-                limits: self.load.all_limits().clone(),
-            }));
-        }
+        self.effects
+            .push(Effect::ReadRows(ReadRows::Finished { now_ms, limits: self.load.all_limits().clone() }));
     }
 
     pub(super) fn finished_reviewed(&mut self, due: Vec<ForgetFinished>) {
@@ -166,6 +159,6 @@ impl<R> Leadership<R> {
     }
 
     fn may_store_history(&self) -> bool {
-        self.admission.has_workflow_history() && self.admission.disk_full().is_none()
+        self.admission.disk_full().is_none()
     }
 }

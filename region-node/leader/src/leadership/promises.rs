@@ -65,9 +65,6 @@ impl<R> Leadership<R> {
         if arrival.message_id != promise.completion_id() {
             return Err(GridError::malformed("message_id", "the id does not belong to the promise"));
         }
-        if !self.admission.may_record_steps() {
-            return Err(GridError::new(Reason::NotReady, "promises need 'afdg cluster upgrade'"));
-        }
         Ok((promise, result))
     }
 

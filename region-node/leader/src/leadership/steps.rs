@@ -52,8 +52,6 @@ impl<R> Leadership<R> {
         let message = &turn.message;
         let inherited = calls.map(|calls| calls.unrepeated.clone()).filter(|calls| !calls.is_empty());
         let awaiting = notes.and_then(|notes| notes.awaiting_for(wait)).cloned();
-        // A recorded wait proves the cluster's format version, even if this node has old routes.
-        let keeps_timeline = awaiting.is_some() || self.admission.may_record_workflows();
         let suspended = Suspended {
             count: message.suspended.as_ref().map_or(1, |earlier| earlier.count.saturating_add(1)),
             version: message.version,
@@ -63,7 +61,7 @@ impl<R> Leadership<R> {
             inherited: inherited.map(|calls| (calls, message.calls_since_ms(turn.now_ms))),
             journal,
             awaiting,
-            timeline: turn.timeline.as_deref().filter(|_| keeps_timeline).cloned().unwrap_or_default(),
+            timeline: turn.timeline.as_deref().cloned().unwrap_or_default(),
         };
         // Fails only because of a defect.
         let Ok(request) = suspended.encode() else {

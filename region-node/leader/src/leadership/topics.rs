@@ -19,22 +19,15 @@ use afdg_region_machine::{
     table::{outbox::OutgoingSend, partitions::Rollover, parts::PostponedRecord, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, Feature, GridError, MessageId, MessageKind, Reason, Slot,
-    definitions::check_definitions_version,
+    AgentRef, GridError, MessageId, MessageKind, Reason, Slot,
     segments::DELETE_RECORDS_METHOD,
-    topic_options::check_options_version,
-    topics::{
-        APPEND_METHOD, PARTITION_TYPE, PartitionId, Topic, TopicLimits, check_format_version, key_hash,
-    },
+    topics::{APPEND_METHOD, PARTITION_TYPE, PartitionId, Topic, TopicLimits, key_hash},
 };
 
 impl<R> Leadership<R> {
     /// Checks a new message if it is for a partition's agent. Sends contain events of other regions.
     pub(super) fn check_append(&self, arrival: &Arrival<R>) -> Result<(), GridError> {
         let Some(partition) = PartitionId::of_agent(&arrival.agent) else { return Ok(()) };
-        if deletes_records(&arrival.agent, &arrival.method) {
-            check_options_version("the deletion of records", self.admission.cluster().format_version)?;
-        }
         let is_event = arrival.send.is_some();
         // Unlike other sends of agents, events never free any space.
         if let Some(error) = self.admission.disk_full().filter(|_| is_event) {
@@ -91,9 +84,8 @@ impl<R> Leadership<R> {
             }
         }
         for record in std::mem::take(&mut output.records) {
-            check_format_version(cluster.format_version)?;
             let (topic, ordinal) = (cluster.topics.get(&record.topic)?, record.ordinal);
-            let event = AnyEvent::new(record, turn.now_ms, cluster.format_version)?;
+            let event = AnyEvent::new(record, turn.now_ms);
             let partition = event.partition(agent, topic)?;
             let is_direct = self.may_publish(agent, partition);
             // A handler that has had effects before has to finish.
@@ -163,15 +155,9 @@ impl<R> Leadership<R> {
     }
 
     pub(super) fn partitions_reviewed(&mut self, results: Vec<Reviewed>) {
-        // The only operation of older clusters would also remove the tombstones that are still needed.
-        let may_expire = Feature::ChosenTombstones.is_in(self.admission.cluster().format_version);
         for reviewed in &results {
             self.compactions.set_due(self.now, reviewed.partition, reviewed.compact_until);
-            self.expiries.set_due(
-                self.now,
-                reviewed.partition,
-                reviewed.expire_until_ms.filter(|_| may_expire),
-            );
+            self.expiries.set_due(self.now, reviewed.partition, reviewed.expire_until_ms);
         }
         self.partitions.end_review(results);
         self.trim_next();
@@ -201,10 +187,10 @@ impl<R> Leadership<R> {
     /// Proposes a step of a compaction, unless the topic or the node's condition has changed since it began.
     pub(super) fn compact(&mut self, ticket: Ticket, op: CompactRecords) {
         let cluster = self.admission.cluster();
-        let may_continue = Feature::TopicOptions.is_in(cluster.format_version)
-            && cluster.topics.with_id(op.partition.topic).is_ok_and(|topic| topic.options.cleanup.compacts())
-            && self.admission.may_compact()
-            && self.compactions.may_continue(op.partition, self.admission.disk_full().is_some());
+        let may_continue =
+            cluster.topics.with_id(op.partition.topic).is_ok_and(|topic| topic.options.cleanup.compacts())
+                && self.admission.may_compact()
+                && self.compactions.may_continue(op.partition, self.admission.disk_full().is_some());
         match may_continue {
             true => self.entries.push(Op::CompactRecords(op), Then::Compacted { ticket }),
             false => self.effects.push(Effect::OperatorDone { ticket, is_done: false }),
@@ -236,13 +222,11 @@ enum AnyEvent {
 }
 
 impl AnyEvent {
-    fn new(record: TurnRecord, time_ms: u64, format_version: u32) -> Result<Self, GridError> {
+    fn new(record: TurnRecord, time_ms: u64) -> Self {
         let Some(KeyedRecord { key, message, value }) = record.unpack_keyed() else {
-            return Ok(Self::OfAgent(Event { time_ms, message: record.message.into(), value: record.value }));
+            return Self::OfAgent(Event { time_ms, message: record.message.into(), value: record.value });
         };
-        // Also checked if the record becomes a send, so that the result does not depend on the key's partition.
-        check_definitions_version("records with their own key", format_version)?;
-        Ok(Self::Keyed(KeyedEvent { time_ms, key, message: message.into(), value }))
+        Self::Keyed(KeyedEvent { time_ms, key, message: message.into(), value })
     }
 
     fn partition(&self, agent: &AgentRef, topic: &Topic) -> Result<PartitionId, GridError> {

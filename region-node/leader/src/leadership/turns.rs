@@ -27,7 +27,9 @@ use afdg_region_machine::{
     op::{CommitTurn, KeepResult},
     table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
-use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, Seed, TraceContext, TypeLimit, TypeLimits};
+use afdg_types::{
+    AgentRef, GridError, MessageId, MessageIdKind, Origin, Reason, Seed, TraceContext, TypeLimit, TypeLimits,
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Pause before a send is retried that this node's program can't run.
@@ -166,8 +168,9 @@ impl<R> Leadership<R> {
 
     fn start_message(&mut self, agent: &AgentRef, mut message: Message) {
         let past = message.send.as_ref().and_then(|send| send.run.clone());
-        let period_ms = self.admission.period_of_keys_ms().filter(|_| past.is_none());
-        message.parent_of_use = period_ms.and_then(|ms| message.new_parent_of_use(self.now.wall_ms(), ms));
+        let period_ms = self.admission.settings().id_kept_ms(MessageIdKind::Keyed);
+        message.parent_of_use =
+            past.is_none().then(|| message.new_parent_of_use(self.now.wall_ms(), period_ms)).flatten();
         let run = match past {
             Some(past) => Run {
                 number: self.agents.next_turn(),
@@ -204,8 +207,8 @@ impl<R> Leadership<R> {
 
     /// Returns a run with the current time and a new seed.
     fn first_run(&mut self, past_calls: CallsMade) -> Run {
-        let (number, overlaps) = (self.agents.next_turn(), self.admission.may_overlap());
-        Run { number, now_ms: self.now.wall_ms(), seed: self.new_seed(), overlaps, past_calls }
+        let number = self.agents.next_turn();
+        Run { number, now_ms: self.now.wall_ms(), seed: self.new_seed(), overlaps: true, past_calls }
     }
 
     pub(super) fn start_turn(&mut self, agent: &AgentRef, mut message: Message, run: Run, role: Role) {
@@ -223,7 +226,7 @@ impl<R> Leadership<R> {
             self.admission.program().version_for(agent_type, message.version.or_else(|| suspended?.version));
         let lacks_version = message.version.is_some() && message.version != version;
         let has_chosen_version = message.version.is_none();
-        message.version = message.version.or(version.filter(|_| self.admission.may_record_versions()));
+        message.version = message.version.or(version);
         let turn = Turn {
             agent: agent.clone(),
             method: message.method.clone(),

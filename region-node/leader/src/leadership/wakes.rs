@@ -86,7 +86,7 @@ impl<R> Leadership<R> {
 
     /// Ends the backoff of a failed send, at an operator's request.
     pub(super) fn retry_now(&mut self, ticket: Ticket, agent: AgentRef, id: MessageId) {
-        match self.admission.may_record_workflows() && self.callers.has_failed(id) {
+        match self.callers.has_failed(id) {
             true => self.propose_wake(agent, vec![id], Some(ticket)),
             false => self.effects.push(Effect::OperatorDone { ticket, is_done: false }),
         }

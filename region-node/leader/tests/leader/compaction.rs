@@ -170,8 +170,6 @@ fn compacted_records_expire_as_tombstones_and_by_retention() {
         house
         wait 1
         house
-        format 15
-        house
         > expire until 500
         house
         expired kept
@@ -192,14 +190,12 @@ fn compacted_records_expire_as_tombstones_and_by_retention() {
 }
 
 #[test]
-fn records_are_deleted_with_the_format_version_and_also_on_a_full_disk() {
+fn records_are_deleted_also_on_a_full_disk() {
     check(
         "
         topic here
         publish
         publish
-        call PART d1 c1 before:1
-        > reply c1 INVALID_REQUEST
         topic here compact
         call PART d2 c2 before:1
         > start PART d2

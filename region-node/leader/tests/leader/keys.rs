@@ -6,32 +6,20 @@ const DAY: &str = "wait 86400000";
 
 #[test]
 fn a_key_that_has_expired_gives_its_calls_and_sends_new_ids() {
-    let parents = |format: u32| {
-        let first = format!("format {format}\ncall a 1 c1");
-        let second = format!("{first}\nend a 1\ncommit\n{DAY}\nwait 7200000\nhouse\ncommit\ncall a 1 c2");
-        [first, second].map(|script| parent_at_end(&script))
-    };
-    let [first, second] = parents(18);
-    assert_ne!(first, second);
-    // Servers of the earlier version could not finish a turn with other ids.
-    let [first, second] = parents(17);
-    assert_eq!(first, second);
+    let first = "call a 1 c1";
+    let second = format!("{first}\nend a 1\ncommit\n{DAY}\nwait 7200000\nhouse\ncommit\ncall a 1 c2");
+    assert_ne!(parent_at_end(first), parent_at_end(&second));
 }
 
 #[test]
-fn a_recorded_turn_keeps_its_ids_in_the_next_period_and_after_an_upgrade() {
-    for format in [17, 18] {
-        let recorded = format!("format {format}\ncall a 1 c1\nrecord a 1\ncommit");
-        assert_eq!(
-            parent_at_end(&format!("{recorded}\nformat 18\n{DAY}\nlead\ncommit")),
-            parent_at_end(&recorded)
-        );
-    }
+fn a_recorded_turn_keeps_its_ids_in_the_next_period() {
+    let recorded = "call a 1 c1\nrecord a 1\ncommit";
+    assert_eq!(parent_at_end(&format!("{recorded}\n{DAY}\nlead\ncommit")), parent_at_end(recorded));
 }
 
 #[test]
 fn a_send_keeps_its_ids_in_all_attempts() {
-    let first = "format 18\nsend a 1 c1 from:b\ncommit";
+    let first = "send a 1 c1 from:b\ncommit";
     let second = format!("{first}\nend a 1 panic\ncommit\nwait 50");
     assert_eq!(parent_at_end(&second), parent_at_end(first));
     assert_eq!(parent_at_end(&format!("{first}\n{DAY}\nlead\ncommit")), parent_at_end(first));
@@ -39,6 +27,6 @@ fn a_send_keeps_its_ids_in_all_attempts() {
 
 #[test]
 fn a_call_that_is_repeated_soon_after_a_loss_of_data_has_the_same_ids() {
-    let repeated = parent_at_end("format 18\nwait 60000\ncall a 1 c1");
-    assert_eq!(repeated, parent_at_end("format 18\ncall a 1 c1"));
+    let repeated = parent_at_end("wait 60000\ncall a 1 c1");
+    assert_eq!(repeated, parent_at_end("call a 1 c1"));
 }

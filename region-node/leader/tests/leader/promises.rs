@@ -93,7 +93,6 @@ fn a_new_leader_checks_a_value_again() {
 fn a_value_that_arrives_before_its_promise_exists_is_never_stored() {
     check(
         "
-        format 12
         call a 1 c1
         > start a 1
         record a 1
@@ -115,10 +114,9 @@ fn a_value_that_arrives_before_its_promise_exists_is_never_stored() {
 }
 
 #[test]
-fn a_promise_without_a_label_is_not_checked_and_needs_no_new_format() {
+fn a_promise_without_a_label_is_not_checked() {
     check(
         "
-        format 11
         call a 1 c1
         > start a 1
         record a 1

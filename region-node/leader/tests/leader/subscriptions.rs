@@ -23,12 +23,11 @@ fn starts_of_a(offsets: std::ops::Range<u64>) -> Vec<String> {
 }
 
 #[test]
-fn definitions_are_copied_once_if_they_are_newer_and_the_format_allows() {
+fn definitions_are_copied_once_if_they_are_newer() {
     check(
         "
         position 4
         > operator false
-        subscribe 2 old
         subscribe 2
         > propose follow 2
         subscribe 2
@@ -425,16 +424,10 @@ fn only_some_records_wait_in_memory_for_a_retry() {
 
 /// The key `a` belongs to the first partition, and `é` to the second.
 #[test]
-fn a_keyed_record_needs_the_format_version_and_goes_to_the_partition_of_its_key() {
+fn a_keyed_record_goes_to_the_partition_of_its_key() {
     topics::check(
         "
         topic away bytes_max:4000
-        call a 1 c1
-        > start a 1
-        end a 1 keyed:a
-        > propose turn a 1 INVALID_REQUEST
-        commit
-        > reply c1 INVALID_REQUEST
         subscribe 1
         > propose follow 1
         commit

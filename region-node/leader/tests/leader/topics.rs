@@ -4,7 +4,7 @@ use crate::script;
 use afdg_records::{BatchBuilder, Record};
 use afdg_region_leader::Cluster;
 use afdg_types::{
-    Feature, SLOTS, Slot, SlotRange, TopicId,
+    SLOTS, Slot, SlotRange, TopicId,
     shift::Ownership,
     topic_options::{Cleanup, TopicOptions},
     topics::{PartitionId, Topic, TopicLimits, Topics},
@@ -27,11 +27,6 @@ pub fn define(cluster: &mut Cluster, place: &str, limits: &[&str]) {
         compact_within_ms: limit("within_ms:").unwrap_or(defaults.compact_within_ms),
         tombstone_retain_ms: limit("tombstones_ms:").unwrap_or(defaults.tombstone_retain_ms),
         ..defaults
-    };
-    cluster.format_version = if has("compact") || has("delete") {
-        Feature::TopicOptions.version()
-    } else {
-        Feature::Topics.version()
     };
     let limits = TopicLimits {
         retain_ms: limit("retain_ms:"),
@@ -58,15 +53,9 @@ pub fn check(script: &str) {
 }
 
 #[test]
-fn a_turn_needs_the_format_version_and_the_topic() {
+fn a_turn_needs_the_topic() {
     check(
         "
-        call a 1 c1
-        > start a 1
-        end a 1 publish
-        > propose turn a 1 INVALID_REQUEST
-        commit
-        > reply c1 INVALID_REQUEST
         call PART 9 c9
         > reply c9 NOT_READY
         topic here

@@ -4,7 +4,6 @@ use crate::script::{check, check_after};
 
 /// The turn of the send 1 has created the promise `payment`, and has begun a wait until 1000.
 pub const WAITING: &str = "
-    format 12
     send a 1 c1
     record a 1
     create a 1 payment
@@ -241,7 +240,6 @@ fn an_operator_ends_a_backoff_once_the_cluster_is_upgraded() {
         > reply c1 accepted
         operator retry a 1
         > operator false
-        format 12
         operator retry b 1
         > propose wake b 1
         commit

@@ -96,11 +96,8 @@ pub use trim_partition::TrimPartition;
 pub use upkeep::{UPKEEP_ROWS_PER_OP, Upkeep};
 pub use wake_messages::WakeMessages;
 
-use crate::{
-    Suspended,
-    table::{backup_row, finished::Scope, inbox::AcceptedSend, replies::TurnReply, steps},
-};
-use afdg_types::{AgentRef, Feature, MessageId, Origin, Slot, SlotSet};
+use crate::table::{finished::Scope, inbox::AcceptedSend, replies::TurnReply};
+use afdg_types::{AgentRef, Feature, MessageId, Origin, Slot, SlotSet, limits::FORMAT_VERSION_MIN};
 use serde::{Deserialize, Serialize};
 
 /// One operation. Variants are stored by position: add new ones at the end.
@@ -160,69 +157,7 @@ impl Op {
             Self::FailAttempt(FailAttempt { run: Some(run), .. }) if run.seed.has_secret() => {
                 Feature::SecretSeeds.version()
             }
-            Self::PrepareTurn(_)
-            | Self::CommitTransaction(_)
-            | Self::ResolveTurns(_)
-            | Self::ForgetDecisions(_) => Feature::Transactions.version(),
-            op if op.parent().is_some() => Feature::UsesOfKeys.version(),
-            Self::MarkIdle(_) => Feature::Expiry.version(),
-            Self::RecordFinished(_) | Self::ForgetFinished(_) | Self::NoteCompletion(_) => {
-                Feature::WorkflowHistory.version()
-            }
-            Self::KeepResult(_) => Feature::Overlap.version(),
-            op if op.overlaps() => Feature::Overlap.version(),
-            Self::RemoveChosenTombstones(_) => Feature::ChosenTombstones.version(),
-            Self::ReplayRecords(_) => Feature::Replays.version(),
-            Self::WakeMessages(_) => Feature::Workflows.version(),
-            op if op.stores_workflow() => Feature::Workflows.version(),
-            Self::FollowDefinitions(_)
-            | Self::Upkeep(_)
-            | Self::AcceptRecords(_)
-            | Self::SavePositions(_) => Feature::Definitions.version(),
-            op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::has_own_key)) => {
-                Feature::Definitions.version()
-            }
-            Self::CompactRecords(_) | Self::RemoveTombstones(_) => Feature::TopicOptions.version(),
-            op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::is_deletion)) => {
-                Feature::TopicOptions.version()
-            }
-            Self::Shift(_) => Feature::Shifts.version(),
-            Self::Recover(_) => Feature::SkippedOffsets.version(),
-            Self::TrimPartition(_) => Feature::Topics.version(),
-            op if op.turn().is_some_and(|turn| !turn.publications.is_empty()) => Feature::Topics.version(),
-            Self::RecordStep(_) | Self::CompletePromise(_) | Self::SuspendTurn(_) => Feature::Steps.version(),
-            Self::Restore(op) => op.format_version(),
-            Self::ReleaseVersion(_) => Feature::TypeVersions.version(),
-            op if op.version().is_some_and(Option::is_some) => Feature::TypeVersions.version(),
-            op if op.origin().is_some_and(|origin| !origin.is_empty()) => Feature::Origins.version(),
-            Self::CommitTurn(_)
-            | Self::RecordTurn(_)
-            | Self::MarkStuck(_)
-            | Self::AcceptSend(_)
-            | Self::FailAttempt(_)
-            | Self::SettleSends(_)
-            | Self::SettleDeadLetter(_)
-            | Self::FireSchedule(_)
-            | Self::CancelSchedule(_)
-            | Self::KeepId(_)
-            | Self::ForgetIds(_)
-            | Self::CollectGarbage(_) => 1,
-        }
-    }
-
-    /// Returns `true` if the operation stores a wait, a promise with a label, or a timeline.
-    fn stores_workflow(&self) -> bool {
-        match self {
-            Self::RecordStep(op) => steps::is_of_workflow(&op.key, &op.step),
-            Self::SuspendTurn(op) => Suspended::is_of_workflow(&op.method, &op.request),
-            Self::RecordTurn(op) => Suspended::is_of_workflow(&op.turn.method, &op.turn.request),
-            Self::Restore(Restore { step: RestoreStep::Put(rows), .. }) => {
-                rows.iter().any(|(key, value)| backup_row::is_of_workflow(key, value))
-            }
-            Self::Shift(ShiftStep::Fill { rows, .. }) => rows.iter().any(|(key, value)| {
-                value.as_ref().is_some_and(|value| backup_row::is_of_workflow(key, value))
-            }),
-            _ => false,
+            _ => FORMAT_VERSION_MIN,
         }
     }
 

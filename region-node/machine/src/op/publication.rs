@@ -159,14 +159,6 @@ impl Publication {
         matches!(self.content, Content::Event(_) | Content::KeyedEvent(_))
     }
 
-    pub(super) fn has_own_key(&self) -> bool {
-        matches!(self.content, Content::KeyedEvent(_))
-    }
-
-    pub(super) fn is_deletion(&self) -> bool {
-        matches!(self.content, Content::DeleteRecords { .. })
-    }
-
     /// Carries out the content if it is a request to the partition's agent.
     pub(super) fn apply_request(&self, rows: &mut dyn RowsMut) -> Result<Option<Appended>, RowsError> {
         let partition = self.partition;

@@ -5,11 +5,11 @@
 
 use super::OpOutcome;
 use crate::table::{
-    backup_row::{BackupRow, is_of_compaction, is_of_recovery, is_of_subscription, is_of_topic},
+    backup_row::BackupRow,
     numbers::Numbers,
     restore::{self, Gap, RestoreState},
 };
-use afdg_types::{Feature, RowsError, RowsMut, shift::Ownership};
+use afdg_types::{RowsError, RowsMut, shift::Ownership};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -29,24 +29,6 @@ pub enum RestoreStep {
 }
 
 impl Restore {
-    pub(crate) fn format_version(&self) -> u32 {
-        match &self.step {
-            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_subscription(key)) => {
-                Feature::Definitions.version()
-            }
-            RestoreStep::Put(rows) if rows.iter().any(|(key, value)| is_of_compaction(key, value)) => {
-                Feature::TopicOptions.version()
-            }
-            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_recovery(key)) => {
-                Feature::SkippedOffsets.version()
-            }
-            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_topic(key)) => {
-                Feature::Topics.version()
-            }
-            RestoreStep::Begin(_) | RestoreStep::Put(_) | RestoreStep::Finish => Feature::Restores.version(),
-        }
-    }
-
     pub(crate) fn apply(
         &self,
         ownership: Option<&Ownership>,

@@ -2,12 +2,11 @@
 //! other regions.
 
 use super::{
-    ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DECISIONS, DEFINITIONS, ENTITIES, EXPIRIES,
-    FENCE, FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, IDLE, IDLE_TYPES, INBOX,
-    INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, NUMBERS_REPLIES, OUTBOX, OWNERSHIP,
+    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, DECISIONS, DEFINITIONS, ENTITIES, EXPIRIES, FENCE, FINISHED,
+    FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, IDLE, IDLE_TYPES, INBOX, INDEX_ENTRIES,
+    INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, NUMBERS_REPLIES, OUTBOX, OWNERSHIP,
     PARTITION_HEADS, PARTS, POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE,
-    ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES,
-    VALUE_VERSION_WITH_FRONT, accepted_offsets,
+    ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS, TOMBSTONES, accepted_offsets,
     dead_letters::{self, DeadLetter},
     decisions::{self, Decision},
     decode_value, decode_with_origin, definitions, entities, finished, garbage, idle,
@@ -21,18 +20,14 @@ use super::{
     replies::{self, Reply, TurnReply},
     restore::Gap,
     schedules::{self, Progress, Schedule},
-    steps::{self, StepKey, StepState, StoredStep},
+    steps::{self, StepKey, StoredStep},
     take_numbered,
 };
-use crate::Suspended;
 use afdg_types::{
     AgentRef, MessageId, Origin, Reason, RowsError, RowsMut, Slot, SubscriptionId,
-    named_limits::LIMIT_TYPE,
     planted::{Bug, planted},
     segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
-    timeline::{EventKind, Timeline},
     topics::PartitionId,
-    waits::{PassedDeadline, is_wait},
 };
 use bytes::Bytes;
 
@@ -49,90 +44,9 @@ pub fn is_backed_up(key: &[u8]) -> bool {
     }
 }
 
-/// Returns `true` if the key belongs to one of the tables of topics.
-pub(crate) fn is_of_topic(key: &[u8]) -> bool {
-    matches!(key.first().copied(), Some(PARTITION_HEADS..=TOMBSTONES | SEGMENTS | CHUNKS))
-}
-
-/// Returns `true` if only a recovery creates rows like the one with this key.
-pub(crate) fn is_of_recovery(key: &[u8]) -> bool {
-    key.first() == Some(&SKIPPED_OFFSETS)
-}
-
-/// Returns `true` if only compaction or the deletion of records creates such a row.
-pub fn is_of_compaction(key: &[u8], value: &[u8]) -> bool {
-    matches!(
-        (key.first().copied(), value.first().copied()),
-        (Some(COMPACTED_RECORDS..=TOMBSTONES), _) | (Some(PARTITION_HEADS), Some(VALUE_VERSION_WITH_FRONT))
-    )
-}
-
 /// Returns `true` if the key is that of a subscription's accepted offset or position.
 pub fn is_of_subscription(key: &[u8]) -> bool {
     matches!(key.first().copied(), Some(ACCEPTED_OFFSETS | POSITIONS))
-}
-
-/// Returns `true` if the row needs [`Feature::Overlap`](afdg_types::Feature::Overlap), or the history that has come with it.
-pub fn is_overlapping(key: &Bytes, value: &Bytes) -> bool {
-    if !matches!(key.first().copied(), Some(FINISHED | STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
-        return false;
-    }
-    let has_journal = |method: &str, request: &[u8]| {
-        Suspended::of(method, request).is_some_and(|suspended| suspended.journal.first() > Some(&1))
-    };
-    match BackupRow::decode(key, value) {
-        Ok(BackupRow::Finished { .. }) => true,
-        Ok(BackupRow::Step { key, .. }) => afdg_types::steps::is_note(&key.name),
-        Ok(BackupRow::RecordedTurn { turn, .. }) => turn.overlaps || has_journal(&turn.method, &turn.request),
-        Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
-            send.begun().overlaps || has_journal(&send.method, &send.request)
-        }
-        _ => false,
-    }
-}
-
-/// Returns `true` if the row is the mark of an idle agent, belongs to a named limit, or has a wait for one in its timeline.
-pub fn is_of_expiry_or_limit(key: &Bytes, value: &Bytes) -> bool {
-    let has_limit =
-        |timeline: &Timeline| timeline.events().iter().any(|event| event.kind == EventKind::Limit);
-    let has_waited = |method: &str, request: &[u8]| {
-        Suspended::of(method, request).is_some_and(|own| has_limit(&own.timeline))
-    };
-    match BackupRow::decode(key, value) {
-        Ok(BackupRow::Idle { .. }) => true,
-        Ok(BackupRow::Entity { agent, .. }) => agent.agent_type() == LIMIT_TYPE,
-        Ok(BackupRow::Finished { finished, .. }) => has_limit(&finished.timeline),
-        Ok(BackupRow::RecordedTurn { turn, .. }) => has_waited(&turn.method, &turn.request),
-        Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
-            has_waited(&send.method, &send.request)
-        }
-        _ => false,
-    }
-}
-
-/// Returns `true` if the row is that of a wait which has ended with a [`PassedDeadline`].
-pub fn has_passed_deadline(row: &BackupRow) -> bool {
-    let BackupRow::Step { key, step } = row else { return false };
-    is_wait(&key.name) && matches!(&step.state, StepState::Done(Ok(end)) if PassedDeadline::is_in(end))
-}
-
-/// Returns `true` if the row needs [`Feature::UsesOfKeys`](afdg_types::Feature::UsesOfKeys).
-pub fn has_parent(row: &BackupRow) -> bool {
-    matches!(row, BackupRow::RecordedTurn { turn, .. } if turn.parent.is_some())
-}
-
-/// Returns `true` if the row needs [`Feature::Transactions`](afdg_types::Feature::Transactions).
-pub fn is_of_transaction(row: &BackupRow) -> bool {
-    let is_conflict =
-        |reply: &TurnReply| matches!(reply, TurnReply::Failed { reason: Reason::TransactionConflict, .. });
-    match row {
-        BackupRow::Part { .. } | BackupRow::Decision { .. } => true,
-        BackupRow::Reply { reply, .. } => is_conflict(&reply.reply),
-        BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. } => {
-            send.last_failure.as_ref().is_some_and(is_conflict)
-        }
-        _ => false,
-    }
 }
 
 /// Returns `true` if the row needs [`Feature::Erasure`](afdg_types::Feature::Erasure), or has a seed with a secret.
@@ -146,21 +60,6 @@ pub fn is_of_erasure_or_secret(row: &BackupRow) -> bool {
         BackupRow::RecordedTurn { turn, .. } => turn.seed.has_secret(),
         BackupRow::Inbox { send, .. } => has_secret(send),
         BackupRow::DeadLetter { letter, .. } => letter.is_erased() || has_secret(&letter.send),
-        _ => false,
-    }
-}
-
-/// Returns `true` if the row contains a wait, a promise with a label, or a timeline.
-pub fn is_of_workflow(key: &Bytes, value: &Bytes) -> bool {
-    if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
-        return false;
-    }
-    match BackupRow::decode(key, value) {
-        Ok(BackupRow::Step { key, step }) => steps::is_of_workflow(&key, &step),
-        Ok(BackupRow::RecordedTurn { turn, .. }) => Suspended::is_of_workflow(&turn.method, &turn.request),
-        Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
-            Suspended::is_of_workflow(&send.method, &send.request)
-        }
         _ => false,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `0x04` | [`Ownership`]. Absent until the cluster has the format version of shifts |
+//! | `0x04` | [`Ownership`]. Absent until the region's first leadership has stored it |
 //! | `0x05` | the key at which the purge of leftover rows continues |
 //! | `0x06` | the [`Gap`] of a restored region from which this one has got slots |
 

@@ -41,7 +41,7 @@ pub struct RecordedTurn {
     /// The version of the agent type that should finish the turn, or `None` if any may. Encoded separately too.
     #[serde(skip)]
     pub version: Option<u32>,
-    /// The turn has begun with [`Feature::Overlap`](afdg_types::Feature::Overlap). Otherwise, a worker's handler gets its
+    /// `false` only for a turn that began before format version 16. Then a worker's handler gets its
     /// results in rounds, and would make its calls in another order if that changed. Encoded separately too.
     #[serde(skip)]
     pub overlaps: bool,

@@ -7,7 +7,6 @@ use super::{STEPS, decode_value, encode_value, inbox, put_agent, recorded_turns,
 use afdg_types::{
     AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end,
     steps::{StepResult, note_step},
-    waits::is_wait,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -54,11 +53,6 @@ impl StepState {
     pub fn until_ms(&self) -> Option<u64> {
         if let Self::Open { until_ms } = self { *until_ms } else { None }
     }
-}
-
-/// Returns `true` for a wait, and for a promise with a label.
-pub(crate) fn is_of_workflow(key: &StepKey, step: &StoredStep) -> bool {
-    is_wait(&key.name) || matches!(step.state, StepState::Labelled { .. })
 }
 
 impl StepKey {

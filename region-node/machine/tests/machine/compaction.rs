@@ -107,10 +107,8 @@ fn frozen_bytes() {
         now_ms: NOW_MS,
     });
     let delete = publish("a", 1, Content::DeleteRecords { before: 3 });
-    assert_eq!([&compact, &delete, &remove_tombstones(5)].map(Op::format_version), [10; 3]);
     let chosen =
         Op::RemoveChosenTombstones(RemoveChosenTombstones { partition: PARTITION, offsets: vec![5, 6] });
-    assert_eq!(chosen.format_version(), 15);
     op_is(chosen, "0103ac0201 1b 040201 02 0506");
     op_is(compact.clone(), "0103ac0201 14 040201 0002 01 01 0e0001016b00010168010176 0b");
     op_is(remove_tombstones(5), "0103ac0201 15 040201 05");
@@ -257,7 +255,6 @@ fn compacted_rows_have_a_slot_and_do_not_age_in_a_backup() {
     let gap = Gap { start_ms: 20, length_ms: 3_000 };
     let steps = [RestoreStep::Begin(gap), RestoreStep::Put(rows), RestoreStep::Finish];
     let steps = steps.map(|step| Op::Restore(Restore { backup: "a".into(), step }));
-    assert_eq!(steps[1].format_version(), 10);
     new.apply(steps.into());
     assert_eq!(compacted::spans(&new.region.rows, PARTITION, 0, 1).unwrap()[0].1.changed_ms, 3_009);
     new.finish(&remove_tombstones(NOW_MS + 2_999));

@@ -82,7 +82,6 @@ fn a_turn_keeps_the_parent_of_its_use_of_a_key() {
     region.apply_ops(1, 1, vec![record(turn.clone())]);
     assert_eq!(recorded_turns::get(&region.rows, &alice()).unwrap(), Some(turn.clone()));
     assert_eq!(hex(&region.rows.scan(&[0x20], None, 1).unwrap()[0].1), ROW_WITH_PARENT);
-    assert_eq!(record(turn.clone()).format_version(), 18);
     op_is(record(turn), TURN_WITH_PARENT);
 }
 

@@ -8,7 +8,7 @@ use crate::{
 use afdg_region_machine::{
     Op,
     op::{CommitTurn, MarkIdle, RestoreStep, RowChange},
-    table::{backup_row::is_of_expiry_or_limit, idle, restore::Gap},
+    table::{idle, restore::Gap},
 };
 use afdg_types::{Rows, SlotSet};
 
@@ -44,7 +44,6 @@ fn frozen_operation_and_rows() {
         ["2b3cf40f62616e6b2e76312e4163636f756e740005616c696365=0105", "3762616e6b2e76312e4163636f756e74="]
     );
     op_is(mark(5), "0103ac020121 02 1562616e6b2e76312e4163636f756e742f616c696365 09742e542f656d707479 05");
-    assert_eq!(mark(5).format_version(), 17);
 }
 
 #[test]
@@ -67,7 +66,6 @@ fn a_mark_is_shifted_and_restored_and_a_change_deletes_it_there() {
     let mut source = marked(cluster::with_slots(SlotSet::all()));
     let (mut target, mut restored) = (cluster::with_slots(SlotSet::default()), Region::default());
     let rows = cluster::backup(&source);
-    assert_eq!(rows.iter().filter(|(key, value)| is_of_expiry_or_limit(key, value)).count(), 1);
     let gap = Gap { start_ms: 7, length_ms: 3_000 };
     for step in [RestoreStep::Begin(gap), RestoreStep::Put(rows), RestoreStep::Finish] {
         apply(&mut restored, restore_step(step));

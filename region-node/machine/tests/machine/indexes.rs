@@ -321,7 +321,6 @@ fn the_bytes_are_frozen() {
     const STATE_KEY: &str = "08 0000000000000002";
     op_is(follow(2, Some("e.a")), &format!("0103ac0201 16 02 00 01 02 {INDEX}"));
     op_is(Op::Upkeep(Upkeep), "0103ac0201 17");
-    assert_eq!(Op::Upkeep(Upkeep).format_version(), 11);
 
     let mut region = Region::default();
     apply(&mut region, follow(2, Some("e.a")));

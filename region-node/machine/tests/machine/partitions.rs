@@ -134,7 +134,6 @@ fn frozen_bytes() {
 fn a_record_with_its_own_key_is_an_event_of_format_11() {
     let event = KeyedEvent { time_ms: 7, key: "k".into(), message: "m.M".into(), value: None };
     let op = publish("a", 1, Content::KeyedEvent(event));
-    assert_eq!(op.format_version(), 11);
     op_is(
         op.clone(),
         "0403ac02010005742e542f6100000000000180008000000000000000909eb8e8c0e1828589909cb0d080c181820284e9cfaa060000047265737001000000010000010104020109e0a71200 03 07 016b 036d2e4d 00",

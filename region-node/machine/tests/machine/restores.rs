@@ -81,7 +81,6 @@ fn each_chunk_of_a_segment_is_appended_once_and_in_order() {
         [chunk(2, "cd"), chunk(0, "ab"), chunk(1, "bc"), chunk(2, "cd"), chunk(0, "ab"), chunk(2, "cd")];
     assert_eq!(steps.map(|step| apply(&mut region, step)), [false, true, false, true, true, true]);
     assert_eq!(segments::get(&region.rows, id).unwrap(), Some(Extent::default().extended(b"abcd")));
-    assert_eq!([chunk(0, "ab"), step("a", Finish)].map(|op| op.format_version()), [7, 5]);
 }
 
 #[test]

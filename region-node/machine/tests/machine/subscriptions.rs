@@ -207,7 +207,6 @@ fn obsolete_rows_are_removed_only_while_their_slots_are_served() {
 #[test]
 fn copies_from_before_a_restore_delete_no_restored_rows() {
     let (rows, mut region) = (backup(&subscribed()), Region::default());
-    assert_eq!(restore_step(RestoreStep::Put(rows.clone())).format_version(), 11);
     apply(&mut region, follow(7, &[(7, 7)]));
     restore(&mut region, &rows, 1);
     assert_eq!(apply(&mut region, follow(8, &[])), DONE);
@@ -243,12 +242,10 @@ fn the_bytes_are_frozen() {
         ),
         (save_op(4, 6), "19 01 040201 03 0406".to_owned()),
     ] {
-        assert_eq!(op.format_version(), 11);
         op_is(op, &format!("0103ac0201 {bytes}"));
     }
     let replay =
         Op::ReplayRecords(ReplayRecords { accept: accept(4, vec![record(5, agent("a"), 1)]), until: 6 });
-    assert_eq!(replay.format_version(), 15);
     op_is(replay, &format!("0103ac0201 1c 03 04 0174 040201 09 01 {record_bytes} 06"));
     let mut region = Region::default();
     apply(&mut region, follow(5, &[(3, 4)]));

@@ -117,7 +117,6 @@ fn frozen_operations_and_rows() {
         forget(),
         "0103ac020125011562616e6b2e76312e4163636f756e742f616c69636500000000000780008000000000000000",
     );
-    assert_eq!([prepare(), commit(), resolve(), forget()].map(|op| op.format_version()), [20; 4]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use afdg_region_machine::{
         SuspendTurn, WakeMessages,
     },
     table::{
-        backup_row::{BackupRow, has_passed_deadline, is_backed_up},
+        backup_row::{BackupRow, is_backed_up},
         fence, inbox,
         restore::Gap,
         steps::{self, StepKey, StepState, StoredStep},
@@ -160,32 +160,6 @@ fn the_bytes_are_frozen() {
 }
 
 #[test]
-fn only_what_is_new_needs_format_version_12() {
-    let timeline_only = suspend_as(&Suspended { awaiting: None, ..with_wait() }, 0);
-    for op in
-        [wake(alice(), 0), create(0), begin_wait(), end_wait(&WaitEnd::TimedOut), suspend(), timeline_only]
-    {
-        assert_eq!(op.format_version(), 12, "{op:?}");
-    }
-    let unlabelled = step(promise_step(0), StepState::Open { until_ms: None });
-    for op in [unlabelled, complete(0), suspend_as(&without_wait(), 0)] {
-        assert_eq!(op.format_version(), 6, "{op:?}");
-    }
-    let versions = |table: u8, region: &Region| {
-        let rows: Vec<_> = region.rows.clone().into_iter().filter(|(key, _)| key[0] == table).collect();
-        let restore = Op::Restore(Restore { backup: "b".to_owned(), step: RestoreStep::Put(rows.clone()) });
-        let rows = rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        [restore, Op::Shift(ShiftStep::Fill { number: 1, attempt: 1, piece: 0, rows })]
-            .map(|op| op.format_version())
-    };
-    let (new, old) = (after(vec![suspend()]), after(vec![suspend_as(&without_wait(), 0)]));
-    assert_eq!(
-        [versions(0x21, &new), versions(0x27, &new), versions(0x21, &old)],
-        [[12, 12], [12, 12], [5, 9]]
-    );
-}
-
-#[test]
 fn a_suspended_message_is_due_at_the_first_result_or_at_its_deadline() {
     for (ops, due_ms) in [
         (vec![suspend()], DEADLINE_MS),
@@ -237,15 +211,10 @@ fn a_wait_keeps_its_first_end_and_leaves_its_promises_open() {
 }
 
 #[test]
-fn a_passed_deadline_has_frozen_bytes_and_is_recognized_in_a_backup() {
+fn a_passed_deadline_has_frozen_bytes() {
     let passed = PassedDeadline { until_ms: 300 };
     assert_eq!(hex(&passed.encode().unwrap()), "02ac02");
     assert_eq!(PassedDeadline::decode(&unhex("02ac02")).unwrap(), passed);
-    for (end, count) in [(passed.encode(), 1), (WaitEnd::TimedOut.encode(), 0)] {
-        let rows = after(vec![step(wait_step(0), StepState::Done(Ok(end.unwrap())))]).rows;
-        let rows = rows.iter().filter_map(|(key, value)| BackupRow::decode(key, value).ok());
-        assert_eq!(rows.filter(has_passed_deadline).count(), count);
-    }
 }
 
 #[test]

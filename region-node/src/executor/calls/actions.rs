@@ -15,7 +15,7 @@ use afdg_agent::{
 use afdg_region_machine::table::steps::{StepKey, StepState};
 use afdg_runtime::Hop;
 use afdg_types::{
-    AgentError, CallError, Feature, RegionId, Rows,
+    AgentError, CallError, RegionId, Rows,
     limits::{ACTION_MS_MAX, ACTIONS_PARALLEL_MAX},
     planted::{Bug, planted},
     steps::{StepResult, action_step},
@@ -131,7 +131,6 @@ impl Calls {
     ) -> Result<Vec<StepResult>, TurnFailure> {
         let (inner, turn) = (&*self.inner, self.turn_for_steps()?);
         let _in_progress = inner.start_waiting();
-        inner.await_format(Feature::Workflows).await?;
         let mut entered = Vec::with_capacity(actions.len());
         for action in actions {
             let step = RunningStep::new(self, turn, rows, action_step(action.name));
@@ -208,17 +207,6 @@ impl Inner {
 }
 
 impl RunningStep<'_> {
-    /// Runs the action `name`, unless an earlier run has recorded its result.
-    pub(super) async fn run(&self, name: &str, work: Work<'_>) -> Result<StepResult, TurnFailure> {
-        match self.begin().await? {
-            Some(state) => self.repeat(name, state),
-            None => {
-                let _begun = self.calls.inner.begin_action(name).await;
-                self.perform(name, None, work).await
-            }
-        }
-    }
-
     async fn run_timed(
         self,
         recorded: Option<StepState>,
@@ -234,14 +222,14 @@ impl RunningStep<'_> {
             let _timing = timing;
             run.await
         });
-        self.perform(name, Some(attempts), work).await
+        self.perform(name, attempts, work).await
     }
 
     /// Runs the action and records its result. The leader shows it meanwhile.
     async fn perform(
         &self,
         name: &str,
-        attempts: Option<Arc<AtomicU32>>,
+        attempts: Arc<AtomicU32>,
         work: Work<'_>,
     ) -> Result<StepResult, TurnFailure> {
         let (inner, StepKey { agent, name: step, .. }) = (&self.calls.inner, &self.key);

@@ -153,10 +153,10 @@ impl Inner {
     }
 
     /// Without `attempts`, the action has one.
-    pub(super) fn begin_action_event(&self, name: &str, attempts: Option<Arc<AtomicU32>>) {
+    pub(super) fn begin_action_event(&self, name: &str, attempts: Arc<AtomicU32>) {
         let event = Event { attempts: 1, ..self.event(EventKind::Action, name) };
         self.note(|notes| notes.events.push(event));
-        self.runs().notes.attempts.extend(attempts.map(|attempts| (name.to_owned(), attempts)));
+        self.runs().notes.attempts.push((name.to_owned(), attempts));
     }
 
     pub(super) fn end_action_event(&self, name: &str, end: EventEnd) {

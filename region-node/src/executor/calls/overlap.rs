@@ -8,7 +8,7 @@ use super::{
 use afdg_agent::host::{CheckedWait, FirstWait, OpenWaits, Reached, TurnFailure};
 use afdg_region_machine::table::steps::{self, StepState};
 use afdg_types::{
-    Feature, MessageId, Rows,
+    MessageId, Rows,
     steps::{StepResult, action_step, note_step},
     timeline::{Event, EventEnd, EventKind},
     waits::{reset_note, wait_step},
@@ -17,15 +17,6 @@ use bytes::Bytes;
 
 /// The implementations of [`afdg_agent::host::WorkflowView`]. `rows` are the region's committed rows.
 impl Calls {
-    /// Returns `true` if the cluster has [`Feature::Overlap`]. The leader may know that before this node's router.
-    pub fn has_notes(&self) -> bool {
-        self.inner.overlaps || self.has_feature(Feature::Overlap)
-    }
-
-    pub fn has_feature(&self, feature: Feature) -> bool {
-        self.inner.router.routes().has(feature)
-    }
-
     pub fn overlaps(&self) -> bool {
         self.inner.overlaps
     }

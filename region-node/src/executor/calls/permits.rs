@@ -1,10 +1,10 @@
 //! The wait of an action for a permit of its named limit.
 
-use super::{Calls, Inner, steps::FORMAT_TIMEOUT};
+use super::{Calls, Inner};
 use crate::named_limits::{HeldPermit, Waiting};
 use afdg_agent::host::{Permit, TurnFailure, WantedPermit};
 use afdg_types::{
-    AgentError, AgentRef, Code, Feature, Rows,
+    AgentError, Code, Rows,
     limits::ACTION_NAME_BYTES_MAX,
     named_limits::{self, Arrival, LimitedAction},
     timeline::{Event, EventEnd, EventKind},
@@ -39,11 +39,11 @@ impl Calls {
         let recorded = note.as_ref().map(|note| self.read_note(rows, note)).transpose()?.flatten();
         let recorded: Option<Arrival> = recorded.and_then(|note| named_limits::decode(&note).ok());
         let arrival = recorded.unwrap_or_else(|| services.limits.arrive());
-        // The note proves that the cluster has limits, so only this node's routes can be old.
-        let patience = if recorded.is_some() { Duration::MAX } else { FORMAT_TIMEOUT };
-        let limit = match self.agent_of_limit(wanted.limit, patience).await {
+        let limit = match named_limits::agent_of(wanted.limit) {
             Ok(limit) => limit,
-            Err(error) => return Ok(Err(error)),
+            Err(error) => {
+                return Ok(Err(AgentError::new(Code::FailedPrecondition, "LIMIT_NOT_SET", error.message)));
+            }
         };
         // The name of an action that is not recorded can have any length.
         let name = wanted.action.chars().take(ACTION_NAME_BYTES_MAX).collect();
@@ -62,13 +62,6 @@ impl Calls {
             drop(permit);
             queued.await_reopening().await;
         }
-    }
-
-    async fn agent_of_limit(&self, name: &str, patience: Duration) -> Result<AgentRef, AgentError> {
-        self.inner.has_format_within(Feature::NamedLimits, patience).await;
-        let checked = named_limits::check_format_version(self.inner.router.routes().format_version);
-        let agent = checked.and_then(|()| named_limits::agent_of(name));
-        agent.map_err(|error| AgentError::new(Code::FailedPrecondition, "LIMIT_NOT_SET", error.message))
     }
 
     /// Waits for the permit. If that takes long, stores the arrival in `note`, so that the next leader keeps the order.

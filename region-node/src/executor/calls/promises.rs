@@ -7,7 +7,7 @@ use super::{
 use afdg_agent::host::{PromiseWait, TurnFailure};
 use afdg_region_machine::table::steps::StepState;
 use afdg_types::{
-    AgentError, Feature, Rows,
+    AgentError, Rows,
     steps::{PromiseId, StepResult, promise_step, timed_out},
     timeline::{Event, EventEnd, EventKind},
 };
@@ -22,7 +22,6 @@ impl Calls {
         label: &str,
     ) -> Result<Result<(), AgentError>, TurnFailure> {
         let step = RunningStep::new(self, self.turn_for_steps()?, rows, promise_step(number));
-        self.inner.await_format(Feature::Workflows).await?;
         step.create(label.to_owned(), StepState::Labelled { label: label.to_owned() }).await
     }
 

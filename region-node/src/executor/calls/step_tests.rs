@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::executor::{
-    testing::{agent, caller_of, router_of_format},
+    testing::{agent, caller_of, router},
     turn_handle::{TurnEvent, TurnProgress},
 };
 use afdg_agent::host::{AwaitedPromise, FirstWait, TimedAction, WaitState};
@@ -83,7 +83,7 @@ impl Region {
     }
 
     /// Begins a run of a turn. Another seed means a later turn of the message.
-    fn run(self: &Arc<Self>, seed: u64, format_version: u32) -> Calls {
+    fn run(self: &Arc<Self>, seed: u64) -> Calls {
         let (events, mut receiver) = mpsc::unbounded_channel::<TurnEvent>();
         let region = Arc::clone(self);
         tokio::spawn(async move {
@@ -98,8 +98,8 @@ impl Region {
         });
         let handle =
             TurnHandle { leadership: 1, agent: agent("a"), number: 1, origin: Instant::now(), events };
-        let caller = Caller { seed, is_recorded: format_version == 12, ..caller_of(&agent("a")) };
-        Calls::new(caller, router_of_format(format_version), Arc::default(), Some(handle))
+        let caller = Caller { seed, is_recorded: true, ..caller_of(&agent("a")) };
+        Calls::new(caller, router(), Arc::default(), Some(handle))
     }
 }
 
@@ -125,7 +125,7 @@ fn first(index: u16, value: &'static str) -> Result<WaitState, TurnFailure> {
 /// Returns a region with promise 0, and the run that has created it.
 async fn with_promise() -> (Arc<Region>, Calls) {
     let region = Region::new();
-    let calls = region.run(0, 12);
+    let calls = region.run(0);
     assert_eq!(calls.create_promise(&*region, 0, "p").await, Ok(Ok(())));
     (region, calls)
 }
@@ -133,7 +133,7 @@ async fn with_promise() -> (Arc<Region>, Calls) {
 #[tokio::test(start_paused = true)]
 async fn after_a_failover_only_the_unrecorded_actions_run_again() {
     let region = Region::new();
-    let (calls, started) = (region.run(0, 12), Instant::now());
+    let (calls, started) = (region.run(0), Instant::now());
     let actions = vec![action("slow", std::future::pending().boxed()), returning("fast", "1")];
     tokio::select! {
         results = calls.run_actions(&*region, actions) => panic!("{results:?}"),
@@ -145,20 +145,20 @@ async fn after_a_failover_only_the_unrecorded_actions_run_again() {
     assert_eq!(events, [(2, false), (2, true)]);
     assert_eq!(calls.computes_since(started), Some(Instant::now()));
 
-    let calls = region.run(0, 12);
+    let calls = region.run(0);
     let results = calls.run_actions(&*region, vec![returning("slow", "2"), returning("fast", "3")]).await;
     assert_eq!(results, Ok(vec![Ok("2".into()), Ok("1".into())]));
     assert_eq!(calls.check_steps(&*region), Ok(()));
 
     let renamed =
-        region.run(0, 12).run_actions(&*region, vec![returning("slow", "4"), returning("other", "5")]).await;
+        region.run(0).run_actions(&*region, vec![returning("slow", "4"), returning("other", "5")]).await;
     assert!(renamed.unwrap_err().to_string().contains("did not reach '$run fast'"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_handlers_time_counts_from_the_deadline_of_its_actions() {
     let region = Region::new();
-    let (calls, started, (sender, receiver)) = (region.run(0, 12), Instant::now(), oneshot::channel::<()>());
+    let (calls, started, (sender, receiver)) = (region.run(0), Instant::now(), oneshot::channel::<()>());
     let first = action("first", receiver.map(|_| Ok(Ok(Bytes::new()))).boxed());
     let second = async {
         assert_eq!(calls.computes_since(started), Some(started + HOUR));
@@ -168,7 +168,7 @@ async fn the_handlers_time_counts_from_the_deadline_of_its_actions() {
     let results = calls.run_actions(&*region, vec![first, action("second", second.boxed())]).await;
     assert_eq!(results, Err(TurnFailure::Abandoned));
     // The failure has not kept the other action from being recorded.
-    let results = region.run(0, 12).run_actions(&*region, vec![returning("first", "again")]).await;
+    let results = region.run(0).run_actions(&*region, vec![returning("first", "again")]).await;
     assert_eq!(results, Ok(vec![Ok(Bytes::new())]));
 }
 
@@ -186,7 +186,7 @@ async fn a_holding_wait_ends_once_and_leaves_its_promise_open() {
     let kinds: Vec<_> = calls.timeline().events().iter().map(|event| event.kind).collect();
     assert_eq!(kinds, [EventKind::Promise, EventKind::Wait, EventKind::Wait]);
 
-    let again = region.run(0, 12).wait_for_first(&*region, &short).await;
+    let again = region.run(0).wait_for_first(&*region, &short).await;
     assert_eq!(again, Ok(WaitState::Ended(WaitEnd::TimedOut)));
 }
 
@@ -195,7 +195,7 @@ async fn a_closed_promise_takes_no_value() {
     let (region, calls) = with_promise().await;
     assert_eq!(calls.close_promise(&*region, 0).await, Ok(Err(timed_out())));
     region.complete(0, "1");
-    assert_eq!(region.run(0, 12).close_promise(&*region, 0).await, Ok(Err(timed_out())));
+    assert_eq!(region.run(0).close_promise(&*region, 0).await, Ok(Err(timed_out())));
 }
 
 #[tokio::test]
@@ -205,63 +205,44 @@ async fn a_releasing_wait_keeps_its_deadline_and_its_end_in_later_turns() {
     let notes = calls.take_notes().unwrap();
     assert_eq!(notes.wait_name, "p, x");
 
-    let woken = region.run(1, 12);
+    let woken = region.run(1);
     assert_eq!(woken.wait_for_first(&*region, &wait(0, 0, false, None)).await, Ok(WaitState::Open));
     let (summary, again) = woken.end();
     assert_eq!((summary, again.unwrap().awaiting), (None, notes.awaiting));
 
-    let last = region.run(2, 12);
+    let last = region.run(2);
     assert_eq!(last.wait_for_first(&*region, &wait(0, 0, false, Some("2"))).await, first(1, "2"));
     assert_eq!(last.take_notes().unwrap().wait_end.unwrap().text, "x");
     region.complete(0, "1");
-    assert_eq!(region.run(3, 12).wait_for_first(&*region, &wait(0, 0, false, None)).await, first(1, "2"));
+    assert_eq!(region.run(3).wait_for_first(&*region, &wait(0, 0, false, None)).await, first(1, "2"));
 }
 
 #[tokio::test]
-async fn a_timeout_follows_the_time_of_its_check_and_keeps_its_deadline_after_the_upgrade() {
+async fn a_timeout_follows_the_time_of_its_check_and_keeps_its_deadline() {
     let sleep = FirstWait { number: 0, promises: Vec::new(), timeout_ms: 300, holds_agent: false };
-    for (format_version, kept_ms) in [(17, 0), (18, 1_300)] {
-        let region = Region::new();
-        let check = async |seed, clock_ms| {
-            let checked =
-                region.run(seed, format_version).check_wait(&*region, &sleep, clock_ms).await.unwrap();
-            (checked.state, checked.until_ms)
-        };
-        assert_eq!(check(0, 1_000).await, (WaitState::Open, 1_300));
-        assert_eq!(check(1, 1_299).await, (WaitState::Open, 1_300));
-        assert_eq!(check(2, 1_300).await, (WaitState::Ended(WaitEnd::TimedOut), 1_300));
-        assert_eq!(check(3, 2_000).await, (WaitState::Ended(WaitEnd::TimedOut), kept_ms));
-    }
+    let region = Region::new();
+    let check = async |seed, clock_ms| {
+        let checked = region.run(seed).check_wait(&*region, &sleep, clock_ms).await.unwrap();
+        (checked.state, checked.until_ms)
+    };
+    assert_eq!(check(0, 1_000).await, (WaitState::Open, 1_300));
+    assert_eq!(check(1, 1_299).await, (WaitState::Open, 1_300));
+    assert_eq!(check(2, 1_300).await, (WaitState::Ended(WaitEnd::TimedOut), 1_300));
+    assert_eq!(check(3, 2_000).await, (WaitState::Ended(WaitEnd::TimedOut), 1_300));
 }
 
 #[tokio::test]
 async fn a_retried_turn_finds_a_name_that_was_completed_during_its_backoff() {
     let (region, calls) = with_promise().await;
     assert_eq!(calls.wait_for_first(&*region, &wait(0, 3_600_000, false, None)).await, Ok(WaitState::Open));
-    let retried = region.run(0, 12).wait_for_first(&*region, &wait(0, 3_600_000, false, Some("2"))).await;
+    let retried = region.run(0).wait_for_first(&*region, &wait(0, 3_600_000, false, Some("2"))).await;
     assert_eq!(retried, first(1, "2"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_new_is_recorded_before_the_cluster_is_upgraded() {
-    let region = Region::new();
-    let calls = region.run(0, 11);
-    let before = region.0.lock().clone();
-    let failures = [
-        calls.create_promise(&*region, 0, "p").await.err(),
-        calls.wait_for_first(&*region, &wait(0, 0, true, None)).await.err(),
-        calls.run_actions(&*region, vec![returning("a", "1")]).await.err(),
-    ];
-    for failure in failures {
-        assert!(failure.unwrap().to_string().contains("run 'afdg cluster upgrade'"));
-    }
-    assert_eq!(*region.0.lock(), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_handler_repeats_only_the_action_that_it_has_lost() {
     let region = Region::new();
-    let (calls, lost) = (region.run(0, 12), std::future::ready(Err(TurnFailure::Abandoned)).boxed());
+    let (calls, lost) = (region.run(0), std::future::ready(Err(TurnFailure::Abandoned)).boxed());
     let results = calls.run_actions(&*region, vec![returning("done", "1"), action("lost", lost)]).await;
     assert_eq!(results, Err(TurnFailure::Abandoned));
 
@@ -274,7 +255,7 @@ async fn a_restarted_handler_repeats_only_the_action_that_it_has_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_for_a_worker_is_load_and_not_the_handlers_time() {
-    let (calls, started) = (Region::new().run(0, 12), Instant::now());
+    let (calls, started) = (Region::new().run(0), Instant::now());
     for _ in 0..2 {
         calls.set_queued(true);
         tokio::time::sleep(HOUR).await;

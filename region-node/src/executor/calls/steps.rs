@@ -15,15 +15,11 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    Feature, MessageId, RequestDigest, Rows, RowsError,
-    steps::{StepResult, action_step, is_note, promise_step},
+    MessageId, RequestDigest, Rows, RowsError,
+    steps::{StepResult, is_note, promise_step},
     transactions::NO_STEPS,
 };
 use bytes::Bytes;
-use std::time::Duration;
-
-/// Time for the routes to catch up with a cluster that has just been created or upgraded.
-pub(super) const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One step of a running turn.
 pub(super) struct RunningStep<'a> {
@@ -39,13 +35,11 @@ impl Calls {
     pub async fn step(
         &self,
         rows: &(dyn Rows + Sync),
-        step: Step<'_>,
+        step: Step,
     ) -> Result<Option<StepResult>, TurnFailure> {
         let turn = self.turn_for_steps()?;
-        self.inner.await_format(Feature::Steps).await?;
         let named = |name: String| RunningStep::new(self, turn, rows, name);
         match step {
-            Step::Run(name, action) => named(action_step(name)).run(name, action).await.map(Some),
             Step::Create(number) => {
                 let open = StepState::Open { until_ms: None };
                 Ok(named(promise_step(number)).create(unlabelled(number), open).await?.err().map(Err))
@@ -97,28 +91,6 @@ impl Calls {
 }
 
 impl Inner {
-    /// Fails unless all replicas can read steps of the feature `needed`.
-    pub(super) async fn await_format(&self, needed: Feature) -> Result<(), TurnFailure> {
-        // A turn that runs again would get stuck, perhaps only because this node has old routes.
-        if self.has_format_within(needed, if self.is_recorded { Duration::MAX } else { FORMAT_TIMEOUT }).await
-        {
-            return Ok(());
-        }
-        let what = match needed {
-            Feature::Steps => "actions and promises",
-            _ => "waits, typed promises and actions with a time limit",
-        };
-        Err(TurnFailure::Step(format!("{what} need a newer format version; run 'afdg cluster upgrade'")))
-    }
-
-    /// Returns `true` once the routes have the feature, or `false` after `timeout`.
-    pub(super) async fn has_format_within(&self, needed: Feature, timeout: Duration) -> bool {
-        let mut routes = self.router.watch_routes();
-        let upgraded = routes.wait_for(|routes| routes.has(needed));
-        let _in_progress = self.start_waiting();
-        matches!(tokio::time::timeout(timeout, upgraded).await, Ok(Ok(_)))
-    }
-
     /// Returns a new ordinal under which the leader shows a step in progress. They count down, so no call has one of them.
     pub(super) fn step_ordinal(&self) -> u32 {
         let mut runs = self.runs();

@@ -3,14 +3,14 @@
 //! Such a turn is never recorded. If a call meets a conflict or a transient error, the turn is stopped, and its handler sees
 //! nothing of that. Each call that the handler has begun belongs to the transaction, so the turn also waits for dropped ones.
 
-use super::{Calls, Inner, cancel::cancel_from, steps::FORMAT_TIMEOUT};
+use super::{Calls, Inner, cancel::cancel_from};
 use crate::{executor::turn_handle::TurnHandle, fail_points::Moment};
 use afdg_region_leader::CalledParts;
 use afdg_region_machine::table::replies;
 use afdg_router::OutgoingMessage;
 use afdg_runtime::Hop;
 use afdg_types::{
-    AgentRef, CallError, Feature, GridError, MessageId, Purpose, Reason, Retry,
+    AgentRef, CallError, GridError, MessageId, Purpose, Reason, Retry,
     limits::TRANSACTION_ATTEMPT_MS_MAX,
     transactions::{self, Attempt, CAUSE, PartAnswer, check_chain, check_size, conflict},
 };
@@ -96,10 +96,7 @@ impl Calls {
         check_chain(&inner.chain, &agent)?;
         inner.program.check_chain(&inner.chain, &agent)?;
         let _in_progress = inner.start_waiting();
-        let Ok(attempt) = transaction.attempt.get_or_try_init(|| inner.begin_attempt(turn)).await else {
-            let text = "transactions need a newer format version; run 'afdg cluster upgrade'";
-            return self.stop_for_good(GridError::new(Reason::Internal, text)).await;
-        };
+        let attempt = transaction.attempt.get_or_init(|| turn.begin_attempt()).await;
         let id = MessageId::derived(transaction.parent, ordinal);
         let digest = replies::digest_of(
             &agent,
@@ -206,16 +203,6 @@ impl Transaction {
 }
 
 impl Inner {
-    /// Fails unless all replicas can read the operations of transactions.
-    async fn begin_attempt(&self, turn: &TurnHandle) -> Result<Arc<Attempt>, ()> {
-        match self.router.routes().has(Feature::Transactions)
-            || self.has_format_within(Feature::Transactions, FORMAT_TIMEOUT).await
-        {
-            true => Ok(turn.begin_attempt().await),
-            false => Err(()),
-        }
-    }
-
     /// The result must not refer to this turn's state, which stores it.
     fn send_joining(
         &self,

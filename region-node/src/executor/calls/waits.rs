@@ -13,7 +13,7 @@ use afdg_agent::{
 };
 use afdg_region_machine::table::steps::{self, StepState};
 use afdg_types::{
-    Feature, RequestDigest, Rows,
+    RequestDigest, Rows,
     steps::{StepResult, promise_step, timed_out},
     timeline::{EVENT_RESULT_BYTES_MAX, Event, EventEnd, EventKind},
     waits::{Awaiting, PassedDeadline, WaitEnd, wait_step},
@@ -117,7 +117,6 @@ impl RunningStep<'_> {
 
     /// Records the wait with its deadline or its end, unless an earlier run has. Returns its state.
     async fn begin_wait(&self, wait: &FirstWait, clock_ms: u64) -> Result<StepState, TurnFailure> {
-        self.calls.inner.await_format(Feature::Workflows).await?;
         if let Some(state) = self.begin().await? {
             return Ok(state);
         }
@@ -151,8 +150,7 @@ impl RunningStep<'_> {
                 break;
             }
         }
-        let kept_ms = self.calls.has_feature(Feature::PassedDeadlines).then_some(until_ms);
-        end.map(|end| Ok(StepState::Done(Ok(stored_end(wait, &end, kept_ms)?)))).transpose()
+        end.map(|end| Ok(StepState::Done(Ok(stored_end(wait, &end, until_ms)?)))).transpose()
     }
 
     /// Returns the end of the wait's event, or `None` while the wait is open.
@@ -181,9 +179,9 @@ impl RunningStep<'_> {
 
 /// Returns the result of the wait's step: the end, followed by the digest of the promises to which its index refers.
 /// `until_ms` is the deadline, if the cluster can store it with a timeout.
-fn stored_end(wait: &FirstWait, end: &WaitEnd, until_ms: Option<u64>) -> Result<Bytes, TurnFailure> {
-    let end = match (end, until_ms) {
-        (WaitEnd::TimedOut, Some(until_ms)) => PassedDeadline { until_ms }.encode(),
+fn stored_end(wait: &FirstWait, end: &WaitEnd, until_ms: u64) -> Result<Bytes, TurnFailure> {
+    let end = match end {
+        WaitEnd::TimedOut => PassedDeadline { until_ms }.encode(),
         _ => end.encode(),
     };
     let end = end.map_err(|error| TurnFailure::Step(error.to_string()))?;

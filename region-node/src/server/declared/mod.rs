@@ -13,10 +13,9 @@ use afdg_conditions::Path;
 use afdg_declarations::{DeclarationError, Declarations, DeclaredTopic, Subscriber};
 use afdg_types::{
     GridError,
-    definitions::{Definitions, check_definitions_version},
+    definitions::Definitions,
     indexes::Index,
-    topic_options::check_options_version,
-    topics::{Topic, Topics, check_format_version},
+    topics::{Topic, Topics},
 };
 use bytes::Bytes;
 use std::{
@@ -141,19 +140,6 @@ impl Declared {
             missing.extend(declared.indexes.iter().filter(is_missing).map(Missing::Index));
         }
         missing
-    }
-}
-
-impl Missing<'_> {
-    /// Fails if a cluster with this format version can't create it.
-    fn check_version(&self, version: u32) -> Result<(), GridError> {
-        match self {
-            Self::Topic(topic) if topic.compact => check_options_version("compaction", version),
-            Self::Topic(_) => check_format_version(version),
-            Self::Subscription { .. } | Self::Index(_) => {
-                check_definitions_version("subscriptions and indexes", version)
-            }
-        }
     }
 }
 

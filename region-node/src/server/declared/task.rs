@@ -19,22 +19,13 @@ use tokio::time::{Instant, sleep};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// The format version of a new cluster, which upgrades itself.
-const FIRST_FORMAT_VERSION: u32 = 1;
 
 /// Keeps the declared topics, subscriptions and indexes in existence. Never changes existing ones.
 ///
 /// Returns when the source of the routes is closed.
 pub async fn declare(here: NodeContext, regions: Regions, catalog: CatalogClient, node_name: String) {
     let (mut routes, mut codes, mut failures) = (here.routes.clone(), here.hosted.watch_code(), 0_u32);
-    let mut task = Declaring {
-        here,
-        regions,
-        catalog,
-        node_name,
-        warned: BTreeSet::new(),
-        has_asked_for_upgrade: false,
-    };
+    let mut task = Declaring { here, regions, catalog, node_name, warned: BTreeSet::new() };
     loop {
         let now = Arc::clone(&routes.borrow_and_update());
         let code = Arc::clone(&codes.borrow_and_update());
@@ -61,14 +52,13 @@ struct Declaring {
     node_name: String,
     /// The declarations whose refusal was logged.
     warned: BTreeSet<String>,
-    has_asked_for_upgrade: bool,
 }
 
 impl Declaring {
     /// Returns `false` if another attempt may succeed without new routes.
     async fn create_missing(&mut self, declared: &super::Declared, routes: &Routes) -> bool {
         let mut missing = declared.missing(&routes.topics, &routes.definitions);
-        missing.retain(|one| self.check_prerequisites(one, routes.format_version));
+        missing.retain(|one| self.check_topic(one));
         if missing.is_empty() {
             return true;
         }
@@ -81,10 +71,6 @@ impl Declaring {
                 Ok(()) => tracing::debug!(declared = %one, "a declaration is fulfilled"),
                 // The routes will show that the topic was created or deleted meanwhile.
                 Err(error) if matches!(error.reason, Reason::TopicExists | Reason::UnknownTopic) => {}
-                Err(error) if error.reason == Reason::UnknownMethod => {
-                    self.warn(one, "the catalog servers run an earlier version of AFDG; update them");
-                    is_settled = false;
-                }
                 Err(error) if error.retry() == Retry::Never => self.warn(one, &error.message),
                 Err(error) => {
                     tracing::debug!(declared = %one, %error, "a declaration is not fulfilled yet");
@@ -95,17 +81,8 @@ impl Declaring {
         is_settled
     }
 
-    /// Returns `false`, and logs the reason once, if only an operator can help.
-    fn check_prerequisites(&mut self, missing: &Missing<'_>, format_version: u32) -> bool {
-        if let Err(error) = missing.check_version(format_version) {
-            if format_version > FIRST_FORMAT_VERSION
-                && !std::mem::replace(&mut self.has_asked_for_upgrade, true)
-            {
-                afdg_types::sometimes!("node: declarations wait for an upgrade");
-                tracing::warn!(why = error.message, "the program's declarations wait for an upgrade");
-            }
-            return false;
-        }
+    /// Returns `false`, and logs the reason once, for a subscription whose topic does not exist.
+    fn check_topic(&mut self, missing: &Missing<'_>) -> bool {
         let lacks_topic = matches!(missing, Missing::Subscription { topic: None, .. });
         // This is normal until a connector creates the topic.
         if lacks_topic && self.warned.insert(format!("topic of {missing}")) {

@@ -28,10 +28,9 @@ pub use target::receive;
 
 use afdg_catalog_client::Routes;
 use afdg_region_machine::Duty;
-use afdg_types::{Feature, RegionId, shift::Ownership};
+use afdg_types::{RegionId, shift::Ownership};
 
-/// Returns the next duty of a region's leader, if the cluster's format version has shifts.
+/// Returns the next duty of a region's leader.
 pub fn next_duty(routes: &Routes, region: RegionId, ownership: Option<&Ownership>) -> Option<Duty> {
-    let listing = routes.listing(region).filter(|_| routes.has(Feature::Shifts))?;
-    Duty::next(&listing, ownership)
+    Duty::next(&routes.listing(region)?, ownership)
 }

@@ -7,7 +7,7 @@ use crate::region::{NodeContext, RegionHandle, regions::Regions};
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_region_machine::op::ShiftStep;
 use afdg_types::{
-    Feature, RegionId, SlotSet,
+    RegionId, SlotSet,
     planted::{Bug, planted},
 };
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub async fn is_replaced(
     region: RegionId,
     handle: &RegionHandle,
 ) -> bool {
-    let Some(listing) = routes.listing(region).filter(|_| routes.has(Feature::Shifts)) else {
+    let Some(listing) = routes.listing(region) else {
         return true;
     };
     let slots = handle.ownership().borrow().as_ref().map_or(listing.slots, |own| own.held_slots());

@@ -11,7 +11,7 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_region_machine::op::{ShiftStep, StepEffect};
 use afdg_router::ask_leader;
-use afdg_types::{CallError, Feature, GridError, Reason, RegionId, shift::Ownership};
+use afdg_types::{CallError, GridError, Reason, RegionId, shift::Ownership};
 use std::{fmt::Display, time::Duration};
 use tokio::time::Instant;
 
@@ -69,12 +69,6 @@ pub async fn receive(
     request: &ReceiveShiftRequest,
 ) -> Result<ReceiveShiftResponse, GridError> {
     let step = ShiftStep::decode(&request.step).map_err(|error| GridError::malformed("step", error))?;
-    if !here.routes.borrow().has(Feature::Shifts) {
-        return Err(GridError::new(
-            Reason::NotReady,
-            format!("shifts need format version {needed}", needed = Feature::Shifts.version()),
-        ));
-    }
     match step {
         ShiftStep::Fill { .. } if request.can_wait && handle.replica.storage_is_busy() => {
             return Err(GridError::new(Reason::Overloaded, "the target waits for a checkpoint"));

@@ -40,8 +40,6 @@ const TIMEOUT_MS: u64 = 2_000;
 const STALENESS_MS_MAX: u64 = 2_000;
 /// Small, so that shifts end between the pages of a listing.
 const PAGE_SIZE: u32 = 4;
-/// Part of the refusal of a page token that names a region, as those of earlier format versions do.
-const OLD_TOKEN: &str = "from before the regions were split or merged";
 
 pub(super) struct Census {
     client: Client,
@@ -169,7 +167,7 @@ impl Census {
 
     /// Lists all boxes slowly. Each one may appear once.
     async fn keep_listing(&self) -> Result<()> {
-        'listing: while self.client.pause().await {
+        while self.client.pause().await {
             let mut request = ListAgentsRequest {
                 r#type: TYPE.to_owned(),
                 page_token: String::new(),
@@ -182,11 +180,7 @@ impl Census {
                         .list_agents(limited(request.clone(), TIMEOUT_MS))
                         .await
                 };
-                let page = match self.client.retry(send).await.context("a listing") {
-                    // The cluster was upgraded and has shifted slots since the previous page.
-                    Err(error) if format!("{error:#}").contains(OLD_TOKEN) => continue 'listing,
-                    page => page?,
-                };
+                let page = self.client.retry(send).await.context("a listing")?;
                 for agent in page.agents {
                     ensure!(listed.insert(agent.clone()), "a listing contains {agent} twice");
                 }

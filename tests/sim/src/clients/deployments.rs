@@ -2,11 +2,7 @@
 //!
 //! A message that begins after a confirmed deployment gets that edition or a later one, and finishes on the same.
 
-use super::{
-    Client, Stage, limited,
-    operator::{Operator, actor},
-    topics::TIMEOUT_MS,
-};
+use super::{Client, Stage, limited, operator::actor, topics::TIMEOUT_MS};
 use crate::releases::{
     APP, Edition, OWN_EDITION, RELEASE_FILE, STALL,
     v1::{Answer, Visit},
@@ -19,7 +15,7 @@ use afdg_proto::pb::{
     },
     v1::CallRequest,
 };
-use afdg_types::{CallError, Feature, Reason, sometimes};
+use afdg_types::{CallError, Reason, sometimes};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -48,15 +44,11 @@ struct Course {
 }
 
 impl Client {
-    pub(super) async fn use_deployments(self, mut operator: Operator) {
+    pub(super) async fn use_deployments(self) {
         self.await_counter().await;
         self.board.finish(Stage::Open).await;
         let course = Mutex::new(Course { editions: vec![OWN_EDITION], ..Course::default() });
         let work = async {
-            while operator.format_version().await < Some(Feature::Apps.version()) {
-                operator.upgrade().await;
-                sleep(RETRY_PAUSE).await;
-            }
             let visitors =
                 try_join_all((0..ASKERS + LINGERERS).map(|visitor| self.keep_visiting(visitor, &course)));
             futures::try_join!(self.keep_deploying(&course), visitors)?;

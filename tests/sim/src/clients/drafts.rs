@@ -5,7 +5,7 @@ use super::{
     Client, Stage,
     following::check_transient,
     limited,
-    operator::{Operator, actor},
+    operator::actor,
     topics::{AUDITS_MAX, TIMEOUT_MS},
 };
 use crate::{
@@ -19,7 +19,7 @@ use afdg_proto::pb::{
     admin::{SetLimitRequest, limits_client::LimitsClient},
     v1::CallRequest,
 };
-use afdg_types::{CallError, Feature, Reason, sometimes};
+use afdg_types::{CallError, Reason, sometimes};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
@@ -48,14 +48,10 @@ struct Followed {
 }
 
 impl Client {
-    pub(super) async fn use_drafts(self, mut operator: Operator) {
+    pub(super) async fn use_drafts(self) {
         self.read_job(0).await;
         self.board.finish(Stage::Open).await;
         let work = async {
-            while operator.format_version().await < Some(Feature::NamedLimits.version()) {
-                operator.upgrade().await;
-                sleep(RETRY_PAUSE).await;
-            }
             self.set_limit().await?;
             let drafting = try_join_all((0..WRITERS).map(|writer| self.keep_drafting(writer)));
             try_join(drafting, self.keep_discarding()).await?;

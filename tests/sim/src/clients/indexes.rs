@@ -2,7 +2,7 @@
 
 use super::{
     Client, limited,
-    operator::{Operator, actor},
+    operator::actor,
     topics::{AUDITS_MAX, TIMEOUT_MS},
 };
 use crate::records::Position;
@@ -11,7 +11,7 @@ use afdg_proto::pb::{
     v1::FindRequest,
 };
 use afdg_tests::meter::TYPE;
-use afdg_types::{Feature, sometimes};
+use afdg_types::sometimes;
 use anyhow::{Result, bail, ensure};
 use std::{
     cmp::Ordering::{Equal, Greater, Less},
@@ -46,8 +46,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn keep_finding(&self, mut operator: Operator) {
-        while operator.format_version().await < Some(Feature::Definitions.version()) && self.pause().await {}
+    pub(super) async fn keep_finding(&self) {
         self.report_search(self.find_during_writes().await);
     }
 

@@ -15,7 +15,7 @@ use afdg_proto::pb::{
     v1::{PublishRequest, Record, RecordHeader},
 };
 use afdg_tests::meter::{PARTITIONS, TOPIC, TYPE, v1::Reading};
-use afdg_types::{Feature, sometimes};
+use afdg_types::sometimes;
 use anyhow::{Result, bail, ensure};
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
@@ -32,7 +32,6 @@ impl Client {
             sleep(RETRY_PAUSE).await;
         }
         self.board.finish(Stage::Open).await;
-        let finder = operator.clone();
         let compact = async { while !operator.compact(TOPIC).await && self.pause().await {} };
         let overwrite = || async {
             while self.pause().await {
@@ -46,12 +45,8 @@ impl Client {
             overwrite(),
             self.keep_pausing(),
             self.keep_changing_index(),
-            self.keep_finding(finder)
+            self.keep_finding()
         );
-        while operator.format_version().await < Some(Feature::Definitions.version()) {
-            operator.upgrade().await;
-            sleep(RETRY_PAUSE).await;
-        }
         self.board.finish(Stage::Settle).await;
         self.audit_mirrors().await;
         self.board.finish(Stage::Audit).await;

@@ -46,15 +46,15 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board) {
     for kind in &plan.clients {
         let client = client.clone();
         parties.push(match kind {
-            Kind::Checkouts => client.shop(operator(1)).boxed(),
+            Kind::Checkouts => client.shop().boxed(),
             Kind::Topics => client.use_topics(operator(0)).boxed(),
             Kind::Census => Census::new(client).run().boxed(),
-            Kind::Subscriptions => client.use_subscriptions(operator(1)).boxed(),
+            Kind::Subscriptions => client.use_subscriptions().boxed(),
             Kind::Mirrors => client.use_mirrors(operator(1)).boxed(),
-            Kind::Waits => client.use_waits(operator(1)).boxed(),
-            Kind::Drafts => client.use_drafts(operator(1)).boxed(),
-            Kind::Deployments => client.use_deployments(operator(1)).boxed(),
-            Kind::Transactions => client.use_transactions(operator(1)).boxed(),
+            Kind::Waits => client.use_waits().boxed(),
+            Kind::Drafts => client.use_drafts().boxed(),
+            Kind::Deployments => client.use_deployments().boxed(),
+            Kind::Transactions => client.use_transactions().boxed(),
             Kind::Counters
             | Kind::Readers
             | Kind::Transfers

@@ -3,13 +3,13 @@
 //! Each purchase must be charged once and end once. Its handler must get the verdict if, and only if, the completion was
 //! acknowledged. Completions race with the waits and with their timeouts.
 
-use super::{Client, Stage, limited, operator::Operator};
+use super::{Client, Stage, limited};
 use afdg_proto::{
     pb::v1::{CallRequest, SendRequest},
     status::to_call_error,
 };
 use afdg_tests::checkout::{HOLDING, RELEASING, v1::BuyRequest};
-use afdg_types::{CallError, Feature, Reason};
+use afdg_types::{CallError, Reason};
 use anyhow::{Result, bail, ensure};
 use prost::Message;
 use std::time::Duration;
@@ -22,13 +22,8 @@ const VERDICT_MS_MAX: u64 = 600;
 const LONG_TIMEOUT_MS: u64 = 3_600_000;
 
 impl Client {
-    pub(super) async fn shop(self, mut operator: Operator) {
+    pub(super) async fn shop(self) {
         self.board.finish(Stage::Open).await;
-        while self.board.stage() == Stage::Load
-            && operator.format_version().await < Some(Feature::Steps.version())
-        {
-            sleep(PAUSE).await;
-        }
         tokio::join!(
             self.keep_buying(HOLDING, "a"),
             self.keep_buying(RELEASING, "b"),
@@ -93,8 +88,6 @@ impl Client {
             match grid.call(limited(call.clone(), TIMEOUT_MS)).await.map_err(|status| to_call_error(&status))
             {
                 Ok(_) => return Ok(true),
-                // The handler's node has not learned of the upgrade.
-                Err(error) if error.to_string().contains("cluster upgrade") => return Ok(false),
                 Err(CallError::Grid(error))
                     if !matches!(
                         error.reason,

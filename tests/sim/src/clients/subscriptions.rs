@@ -4,7 +4,7 @@
 
 use super::{
     Client, Stage, limited,
-    operator::{Operator, actor},
+    operator::actor,
     topics::{AUDITS_MAX, TIMEOUT_MS, read_request},
 };
 use crate::{deliveries::Deliveries, records::Position};
@@ -19,7 +19,7 @@ use afdg_tests::meter::{
     PARTITIONS, TOPIC, TYPE,
     v1::{AnnounceRequest, Notes, Reading},
 };
-use afdg_types::{Feature, sometimes};
+use afdg_types::sometimes;
 use anyhow::{Context, Result, bail};
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
@@ -35,8 +35,7 @@ const FIRST_BATCHES: usize = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Client {
-    pub(super) async fn use_subscriptions(self, mut operator: Operator) {
-        // The nodes create the topic also before an upgrade. Its records then wait for the subscription.
+    pub(super) async fn use_subscriptions(self) {
         for _ in 0..FIRST_BATCHES {
             while !self.publish_readings().await {
                 sleep(RETRY_PAUSE).await;
@@ -49,12 +48,8 @@ impl Client {
             self.keep_announcing(),
             self.keep_pausing(),
             self.keep_changing_index(),
-            self.keep_finding(operator.clone()),
+            self.keep_finding(),
         );
-        while operator.format_version().await < Some(Feature::Definitions.version()) {
-            operator.upgrade().await;
-            sleep(RETRY_PAUSE).await;
-        }
         self.board.finish(Stage::Settle).await;
         self.audit_subscriptions().await;
         self.board.finish(Stage::Audit).await;
@@ -84,7 +79,6 @@ impl Client {
         }
     }
 
-    /// Also before the upgrade, when the turns must fail without a new kind of entry.
     async fn keep_announcing(&self) {
         while self.pause().await {
             self.announce().await;

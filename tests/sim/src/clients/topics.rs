@@ -105,7 +105,7 @@ impl Client {
         }
     }
 
-    /// Returns `true` if the lasting topics exist. They are refused until the cluster is upgraded.
+    /// Returns `true` if the lasting topics exist.
     async fn create_topics(&self, operator: &mut Operator) -> bool {
         let topics = [(LOCAL, 0, None), (SINGLE, 1, None), (SHORT, 1, Some(RETAIN_BYTES))];
         for (name, partitions, retain_bytes) in topics {
@@ -333,14 +333,13 @@ impl Client {
     {
         loop {
             match send().await.map_err(|status| to_call_error(&status)) {
-                // A server that can't reach the catalog may know neither the topic nor the upgrade.
+                // A server that can't reach the catalog may not know the topic.
                 Err(CallError::Grid(error))
                     if error.retry() != Retry::Never
                         || matches!(
                             error.reason,
                             Reason::UnknownTopic | Reason::IdExpired | Reason::Internal
-                        )
-                        || error.message.contains("cluster upgrade") =>
+                        ) =>
                 {
                     self.board.events.note("client", format_args!("a patient client hears {error}"));
                 }

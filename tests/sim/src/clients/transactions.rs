@@ -2,7 +2,6 @@
 
 use super::{
     Client, Stage, limited,
-    operator::Operator,
     topics::{AUDITS_MAX, TIMEOUT_MS},
 };
 use crate::plan::Kind;
@@ -17,7 +16,7 @@ use afdg_tests::{
     },
     serializability::{self, Transaction},
 };
-use afdg_types::{CallError, Feature, Reason, Retry, sometimes};
+use afdg_types::{CallError, Reason, Retry, sometimes};
 use anyhow::Result;
 use bytes::Bytes;
 use futures::future::{join, join_all};
@@ -48,13 +47,9 @@ enum Attempt {
 }
 
 impl Client {
-    pub(super) async fn use_transactions(self, mut operator: Operator) {
+    pub(super) async fn use_transactions(self) {
         self.read_lists().await;
         self.board.finish(Stage::Open).await;
-        while operator.format_version().await < Some(Feature::Transactions.version()) {
-            operator.upgrade().await;
-            sleep(Duration::from_millis(100)).await;
-        }
         let lists = Planner::lists(0, self.board.plan.lists);
         let clients = (0..self.board.plan.callers as u32).map(|client| self.keep_transacting(client, &lists));
         join(join_all(clients), self.keep_occupying(&lists)).await;

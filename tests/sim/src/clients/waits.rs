@@ -5,7 +5,6 @@
 
 use super::{
     Client, Stage, limited,
-    operator::Operator,
     topics::{AUDITS_MAX, TIMEOUT_MS},
 };
 use crate::travel::{
@@ -16,7 +15,7 @@ use afdg_proto::{
     pb::v1::{CallRequest, CompleteRequest, SendRequest, complete_request},
     status::to_call_error,
 };
-use afdg_types::{CallError, Feature, Reason, sometimes};
+use afdg_types::{CallError, Reason, sometimes};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -34,8 +33,6 @@ const TIMER_MS_MAX: u64 = 400;
 /// Maximum delay of a payment or a cancellation. Most long waits are in progress for a while, so that faults hit them.
 const COMPLETION_MS_MAX: u64 = 1_500;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Part of the error of a leader that has not learned of the upgrade. The trip ends without having begun.
-const NEEDS_UPGRADE: &str = "cluster upgrade";
 
 /// What the clients know about trips.
 #[derive(Clone, Default)]
@@ -59,14 +56,10 @@ pub(super) struct Trip {
 }
 
 impl Client {
-    pub(super) async fn use_waits(self, mut operator: Operator) {
+    pub(super) async fn use_waits(self) {
         self.await_desks().await;
         self.board.finish(Stage::Open).await;
         let work = async {
-            while operator.format_version().await < Some(Feature::Workflows.version()) {
-                operator.upgrade().await;
-                sleep(RETRY_PAUSE).await;
-            }
             try_join_all((0..TRAVELLERS).map(|number| self.keep_travelling(number == 0))).await?;
             self.board.finish(Stage::Settle).await;
             self.audit_notes().await
@@ -150,10 +143,8 @@ impl Client {
                 () = self.give_time(&trip) => bail!("it does not end, although its wait is over"),
             }
         };
-        let (outcome, is_paid) = match tokio::try_join!(Box::pin(travel), Box::pin(steer)) {
-            Err(error) if error.to_string().contains(NEEDS_UPGRADE) => return Ok(()),
-            result => result.with_context(|| format!("trip {number}"))?,
-        };
+        let (outcome, is_paid) =
+            tokio::try_join!(Box::pin(travel), Box::pin(steer)).with_context(|| format!("trip {number}"))?;
         events.note("client", format_args!("trip {number} ends with {outcome:?}"));
         ensure!(outcome.is_paid == is_paid, "trip {number} has {outcome:?}; payment acknowledged: {is_paid}");
         sometimes!("trips paid", is_paid);
@@ -182,7 +173,7 @@ impl Client {
                 }
                 CallError::Agent(_) => true,
             };
-            ensure!(!is_final && !error.to_string().contains(NEEDS_UPGRADE), "{error}");
+            ensure!(!is_final, "{error}");
             self.board.events.note("client", format_args!("trip {} hears {error}", trip.plan.trip));
             sleep(RETRY_PAUSE).await;
         }

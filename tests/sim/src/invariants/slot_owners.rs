@@ -11,7 +11,7 @@ use afdg_region_machine::{
     table::backup_row::BackupRow,
 };
 use afdg_types::{
-    Feature, RegionId, Rows, SlotSet,
+    RegionId, Rows, SlotSet,
     segments::CHUNKS,
     shift::{Ownership, Shift, Transfer},
     sometimes,
@@ -138,7 +138,7 @@ impl SlotOwners {
         catalog: &CatalogState,
         rows_of: impl Fn(RegionId) -> Option<&'a dyn Rows>,
     ) -> Result<()> {
-        if !catalog.has(Feature::Shifts) {
+        if catalog.is_below_floor() {
             return Ok(());
         }
         ensure!(self.shifts.is_empty(), "{:?} don't end", self.shifts);

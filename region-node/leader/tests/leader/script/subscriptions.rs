@@ -22,7 +22,7 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    Feature, IndexId, SubscriptionId,
+    IndexId, SubscriptionId,
     definitions::Definitions,
     indexes::Index,
     subscriptions::{Subscription, SubscriptionMode},
@@ -97,7 +97,6 @@ impl Region {
         let subscriptions = [(SUBSCRIPTION, subscription)].into();
         self.cluster.definitions =
             Arc::new(Definitions { revision, subscriptions, indexes, ..Default::default() });
-        self.cluster.format_version = Feature::Definitions.version() - u32::from(rest.contains(&"old"));
         self.handle(Input::ClusterChanged(self.cluster.clone()));
     }
 
