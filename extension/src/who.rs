@@ -4,7 +4,7 @@ use crate::{
     outsiders,
     tokens::{Verified, time_left},
 };
-use afdg_router::Taken;
+use afdg_types::shares::Taken;
 use afdg_types::{
     GridError, Identity, Reason, Remote, Standing,
     access::{ANONYMOUS, AccessRules, Claims, Principal, VERIFIED_PREFIXES},

@@ -5,7 +5,7 @@ use afdg_process::{
     ProcessFile, ProcessSettings, Protection, ProtectionFile, Settings, SettingsError, TimingFile,
     environment, peer_token,
 };
-use afdg_replication::Timing;
+use afdg_replication::{Substitutes, Timing};
 use afdg_types::Role;
 use serde::Deserialize;
 use std::{collections::BTreeMap, path::PathBuf};
@@ -154,7 +154,10 @@ pub fn resolve(
         timing,
         form_after_ms: CatalogConfig::FORM_AFTER_MS_DEFAULT,
         drain_ms_max,
-        substitutes: afdg_process::substitutes(settings)?,
+        substitutes: Substitutes {
+            format_version: afdg_process::format_version(settings)?,
+            ..Substitutes::default()
+        },
     };
     settings.check_address("listen", &config.listen)?;
     settings.check_folder("data", &config.folder)?;

@@ -8,21 +8,21 @@ mod allocator;
 mod end;
 pub mod environment;
 mod error;
+mod format_version;
 mod peer_token;
 mod process_settings;
 mod protection;
 mod settings;
-mod substitutes;
 mod timing;
 mod traces;
 
 pub use end::End;
 pub use error::{ProcessError, SettingsError};
+pub use format_version::format_version;
 pub use peer_token::peer_token;
 pub use process_settings::{AppSettings, ProcessFile, ProcessSettings};
 pub use protection::{Protection, ProtectionFile};
 pub use settings::{Settings, Shown, Value, read_file};
-pub use substitutes::substitutes;
 pub use timing::TimingFile;
 pub use traces::{Collector, TraceExport, TraceSettings, TracesFile};
 

@@ -1,7 +1,7 @@
 //! The settings for heartbeats and elections.
 
 use crate::{Settings, SettingsError};
-use afdg_replication::Timing;
+use afdg_runtime::Timing;
 use serde::Deserialize;
 
 /// The section `timing` of a server's configuration file.

@@ -24,7 +24,7 @@ mod purge;
 mod row_storage;
 
 pub(crate) use checkpoint_scheduler::Checkpointed;
-pub use config::{CheckpointPolicy, HostConfig, Timing};
+pub use config::{CheckpointPolicy, HostConfig};
 pub use purge::PurgeError;
 
 use crate::{

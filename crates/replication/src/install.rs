@@ -5,8 +5,14 @@
 //! The leader then asks again, and only the latest changes are left to copy.
 
 use crate::{
-    any_replica::GroupRaft, codec, disk_space::DiskLevel, host::ReplicaHost, log_store::LogStore,
-    peer_handler::DISK_EXHAUSTED, peers::CopyIn, row_store::RowStore, state_machine::SnapshotRows,
+    any_replica::GroupRaft,
+    codec,
+    disk_space::DiskLevel,
+    host::ReplicaHost,
+    log_store::LogStore,
+    peers::{CopyIn, Refusal},
+    row_store::RowStore,
+    state_machine::SnapshotRows,
 };
 use afdg_proto::pb::internal::InstallSnapshotRequest;
 use bytes::Bytes;
@@ -68,10 +74,10 @@ pub struct Install {
 
 impl Install {
     /// Returns this replica's vote, or an empty response if the leader has to ask again.
-    pub async fn run(self, request: InstallSnapshotRequest) -> Result<Bytes, String> {
+    pub async fn run(self, request: InstallSnapshotRequest) -> Result<Bytes, Refusal> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         if self.host.disk_space().level() == DiskLevel::Exhausted {
-            return Err(DISK_EXHAUSTED.to_owned());
+            return Err(Refusal::disk_exhausted());
         }
         let vote = codec::decode_vote(&request.vote).map_err(|error| text(&error))?;
         let wanted = codec::decode_snapshot_meta(&request.meta).map_err(|error| text(&error))?.last_log_id;
@@ -90,9 +96,9 @@ impl Install {
             return Ok(codec::encode_vote(&own_vote));
         }
         let Some((mut copying, stopped)) = self.copying.begin(request.leader).await else {
-            return Err("another request copies the rows at the moment".to_owned());
+            return Err("another request copies the rows at the moment".into());
         };
-        let later_leader = || "a later leader's rows are copied instead".to_owned();
+        let later_leader = || Refusal::from("a later leader's rows are copied instead");
         let began = Instant::now();
         let mut copy = match copying.take().filter(|copy| copy.from == request.leader) {
             Some(copy) => copy,
@@ -116,7 +122,7 @@ impl Install {
         let term = |id: &crate::raft_types::LogId| id.committed_leader_id().term;
         // openraft does not expect this. It happens if the sender has lost its leadership during the copy.
         if meta.last_log_id.as_ref().map(term) > Some(vote.leader_id.term) {
-            return Err("the leader has changed during the copy".to_owned());
+            return Err("the leader has changed during the copy".into());
         }
         let snapshot = Snapshot { meta, snapshot: SnapshotRows::Received(replacement) };
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| text(&error))?;

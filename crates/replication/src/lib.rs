@@ -54,9 +54,10 @@ mod tests;
 pub mod wal;
 
 pub use addresses::Addresses;
+pub use afdg_runtime::Timing;
 pub use any_replica::{AnyReplica, Lead, WriteError};
 pub use disk_space::{DiskLevel, DiskSpace};
-pub use host::{CheckpointPolicy, HostConfig, PurgeError, ReplicaHost, StartError, Timing};
+pub use host::{CheckpointPolicy, HostConfig, PurgeError, ReplicaHost, StartError};
 pub use identity::{Identity, IdentityError};
 pub use leave::Removal;
 pub use log_store::TERMS_SKIPPED;

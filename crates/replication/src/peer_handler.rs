@@ -7,7 +7,7 @@ use crate::{
     host::ReplicaHost,
     install::{Copying, Install},
     log_store::{LogEnd, LogStore},
-    peers::GroupHandler,
+    peers::{GroupHandler, Refusal},
     raft_types::{AppendResponse, VoteResponse, last_of},
     row_store::RowStore,
     standing::Followed,
@@ -44,8 +44,6 @@ pub(crate) struct Handler {
     pub stopped: CancellationToken,
 }
 
-pub(crate) const DISK_EXHAUSTED: &str = "its disk is full, so it takes no more entries";
-
 /// Stops the server if its log ends before the entry `acknowledged`, which it has acknowledged to the leader
 /// of `term`.
 ///
@@ -74,7 +72,7 @@ impl GroupHandler for Handler {
         kind: PeerKind,
         body: Bytes,
         acknowledged: Option<u64>,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let raft = self.raft.clone();
         let votes = Instant::now() >= self.votes_from;
         let promised = self.promised.clone().zip(acknowledged);
@@ -94,11 +92,11 @@ impl GroupHandler for Handler {
         async move {
             let text = |error: &dyn std::fmt::Display| error.to_string();
             match kind {
-                PeerKind::Vote | PeerKind::PreVote if !votes => Err("it has just started".to_owned()),
+                PeerKind::Vote | PeerKind::PreVote if !votes => Err("it has just started".into()),
                 // Without this replica's vote, the group can have no other leader. The sender was a member before
                 // this replica had to continue alone.
                 PeerKind::Append | PeerKind::Vote | PeerKind::PreVote if is_only_voter => {
-                    Err("it is the only member that votes".to_owned())
+                    Err("it is the only member that votes".into())
                 }
                 PeerKind::Append => {
                     let request = codec::decode_append_request(&body).map_err(|error| text(&error))?;
@@ -108,7 +106,7 @@ impl GroupHandler for Handler {
                     // Heartbeats have no entries and are accepted, so that the replica keeps following its
                     // leader.
                     if disk_level == DiskLevel::Exhausted && !request.entries.is_empty() {
-                        return Err(DISK_EXHAUSTED.to_owned());
+                        return Err(Refusal::disk_exhausted());
                     }
                     let committed = request.leader_commit.map_or(0, |id| id.index());
                     let last = last_of(&request);
@@ -147,13 +145,16 @@ impl GroupHandler for Handler {
                         .map_err(|error| text(&error))?;
                     Ok(Bytes::new())
                 }
-                PeerKind::Unspecified => Err("the kind is missing".to_owned()),
+                PeerKind::Unspecified => Err("the kind is missing".into()),
             }
         }
         .boxed()
     }
 
-    fn install_snapshot(&self, request: InstallSnapshotRequest) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn install_snapshot(
+        &self,
+        request: InstallSnapshotRequest,
+    ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let install = Install {
             group: self.group,
             raft: self.raft.clone(),
@@ -166,7 +167,7 @@ impl GroupHandler for Handler {
         // A separate task, because the leader may stop waiting while rows are being written.
         let installed = tokio::spawn(async move {
             let installed = stopped.run_until_cancelled(install.run(request)).await;
-            installed.unwrap_or_else(|| Err("its replica has stopped".to_owned()))
+            installed.unwrap_or_else(|| Err("its replica has stopped".into()))
         });
         async move { installed.await.map_err(|error| error.to_string())? }.boxed()
     }

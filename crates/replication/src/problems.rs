@@ -1,6 +1,7 @@
 //! The last errors of a group's requests to its peers, for the leader's reports.
 
-use crate::peer_handler::DISK_EXHAUSTED;
+use crate::peers::Refusal;
+use afdg_proto::pb::internal::PeerObstacle;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -35,7 +36,7 @@ impl Problems {
 #[derive(Default)]
 pub(crate) struct PeerProblems {
     /// Why the last append failed. `None` if it succeeded.
-    append: Mutex<Option<String>>,
+    append: Mutex<Option<Refusal>>,
     copy: Mutex<CopyProblem>,
 }
 
@@ -63,13 +64,13 @@ impl CopyProblem {
 
 impl PeerProblems {
     /// Records why the last append failed, or that it succeeded.
-    pub(crate) fn note_append(&self, why: Option<String>) {
+    pub(crate) fn note_append(&self, why: Option<Refusal>) {
         *self.append.lock() = why;
     }
 
     /// Records that an append without entries succeeded. A peer with a full disk accepts those, so that problem stays.
     pub(crate) fn note_heartbeat(&self) {
-        self.append.lock().take_if(|why| !why.ends_with(DISK_EXHAUSTED));
+        self.append.lock().take_if(|refusal| refusal.obstacle != PeerObstacle::DiskExhausted);
     }
 
     /// Records that part of the group's rows was copied.
@@ -113,7 +114,7 @@ impl PeerProblems {
     }
 
     /// Returns why the last append failed. Empty if it succeeded.
-    pub(crate) fn append(&self) -> String {
+    pub(crate) fn append(&self) -> Refusal {
         self.append.lock().clone().unwrap_or_default()
     }
 

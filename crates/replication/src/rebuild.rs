@@ -12,9 +12,10 @@
 use crate::{
     codec,
     host::{ReplicaHost, StartError},
-    peers::{COPIES_ROWS, CopyIn, PeerService},
+    peers::{CopyIn, PeerService, Refusal},
     raft_types::SnapshotMeta,
 };
+use afdg_proto::pb::internal::PeerObstacle;
 use afdg_types::planted::{Bug, planted};
 use futures::{FutureExt, future::BoxFuture};
 use std::{
@@ -25,8 +26,6 @@ use std::{
 /// Pause between two rounds over all peers.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The beginning of the refusal of a server whose attempts have failed.
-const CANNOT_COPY: &str = "it can't copy the group's rows";
 /// After this many copies that have failed half-way, progress no longer hides the last failure.
 const RESTARTS_MAX: u32 = 2;
 
@@ -41,28 +40,23 @@ struct Absence<'a> {
 
 impl<'a> Absence<'a> {
     fn new(service: &'a PeerService, group: u64) -> Self {
-        service.explain_absence(group, Some(COPIES_ROWS.to_owned()));
+        service.explain_absence(group, Some(Refusal::copies_rows()));
         Self { service, group, has_progress: false, restarts: 0 }
     }
 
     fn note_progress(&mut self) {
         self.has_progress = true;
         if self.restarts < RESTARTS_MAX {
-            self.service.explain_absence(self.group, Some(COPIES_ROWS.to_owned()));
+            self.service.explain_absence(self.group, Some(Refusal::copies_rows()));
         }
     }
 
     /// Records that no peer has provided the rows. `peer` was the last one.
     fn note_failure(&mut self, peer: u64, why: &str) {
         self.restarts += u32::from(std::mem::take(&mut self.has_progress));
-        self.service.explain_absence(self.group, Some(format!("{CANNOT_COPY} from server {peer}: {why}")));
+        let why = format!("it can't copy the group's rows from server {peer}: {why}");
+        self.service.explain_absence(self.group, Some(Refusal::new(PeerObstacle::CannotCopy, why)));
     }
-}
-
-/// Shortens the refusal of a peer that fetches the rows itself. It may quote this server's own last refusal.
-fn without_quote(why: String) -> String {
-    let is_fetching = why.contains(CANNOT_COPY) || why.contains(COPIES_ROWS);
-    if is_fetching { "that server lacks them too".to_owned() } else { why }
 }
 
 impl Drop for Absence<'_> {
@@ -98,7 +92,7 @@ impl ReplicaHost {
         let mut absence = Absence::new(&self.peers().service, group);
         loop {
             for peer in peers() {
-                match self.copy_from(group, peer, &mut absence).await?.map_err(without_quote) {
+                match self.copy_from(group, peer, &mut absence).await? {
                     Ok(()) => {
                         afdg_types::sometimes!("rows: lost ones are fetched from a peer");
                         tracing::info!(group, peer, "the rows were rebuilt from a peer's");

@@ -3,7 +3,8 @@
 //! A replica's own view may be outdated: a leader without a majority still believes that it leads, and a
 //! follower without a leader still names the last one. So only recent messages from other servers count.
 
-use crate::{AnyReplica, peers::COPIES_ROWS};
+use crate::AnyReplica;
+use afdg_proto::pb::internal::PeerObstacle;
 use openraft::{Instant as _, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -112,7 +113,7 @@ impl AnyReplica {
             let heard = heard.and_then(|heard| *heard.get(server)?);
             let problems = self.problems().of(self.group(), *server);
             let problem = problems.append();
-            let is_copying = problem.ends_with(COPIES_ROWS);
+            let is_copying = problem.obstacle == PeerObstacle::CopiesRows;
             let lag_entries = last.saturating_sub(matched.as_ref().map_or(0, |id| id.index()));
             if lag_entries <= BEHIND_ENTRIES_MAX {
                 problems.note_in_step();
@@ -123,7 +124,7 @@ impl AnyReplica {
                 has_matched: matched.is_some(),
                 lag_entries,
                 silent: heard.map(|at| at.elapsed()),
-                problem: if is_copying { String::new() } else { problem },
+                problem: if is_copying { String::new() } else { problem.why },
                 is_copying,
                 copy_problem: problems.copy(),
             }

@@ -53,4 +53,4 @@ pub use message::OutgoingMessage;
 pub use partitions::{PartitionData, PartitionRead, ReadLimits, Start, grid_error};
 pub use questions::{Answered, ask_leader, ask_slot_leader, change_at_leader, change_at_slot_leader};
 pub use router::{Router, too_large, unknown_method, unknown_type};
-pub use shares::{Shares, Taken};
+pub use shares::Shares;

@@ -1,7 +1,7 @@
 //! The router, which delivers every message to an agent.
 
 use crate::{
-    OutgoingMessage, Shares, Taken,
+    OutgoingMessage, Shares,
     admission::{Admission, Admitted},
     backoff::{Pauses, RetryBudget},
     find::SEARCHES_MAX,
@@ -21,7 +21,7 @@ use afdg_types::{
     is_built_in,
     limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
     named_limits::LIMIT_TYPE,
-    shares::Holder,
+    shares::{Holder, Taken},
     topics::is_system_type,
 };
 use bytes::Bytes;

@@ -2,14 +2,10 @@
 
 use afdg_types::{
     GridError, Reason,
-    shares::{Holder, beyond_share, is_within_share},
+    shares::{Holder, Taken, Usage, beyond_share, is_within_share},
 };
 use parking_lot::Mutex;
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 /// Counts the use of one limit, in total and for each client. Cheap to clone.
 #[derive(Clone)]
@@ -20,21 +16,8 @@ struct Limit {
     what: &'static str,
     max: usize,
     retry_after: Duration,
-    used: Mutex<Used>,
-}
-
-#[derive(Default)]
-struct Used {
-    total: usize,
-    /// A client's entry is removed when it has released everything.
-    by_holder: BTreeMap<Holder, usize>,
-}
-
-/// A part of a limit. Released when dropped.
-pub struct Taken {
-    limit: Arc<Limit>,
-    holder: Option<Holder>,
-    amount: usize,
+    /// Each amount counts as the bytes of one message.
+    used: Mutex<Usage>,
 }
 
 impl Shares {
@@ -43,7 +26,7 @@ impl Shares {
     }
 
     pub fn used(&self) -> usize {
-        self.0.used.lock().total
+        self.0.used.lock().total().bytes()
     }
 
     /// Fails if the limit is reached, or the share of `holder`. A client without a holder can use all of the limit.
@@ -51,9 +34,10 @@ impl Shares {
         let Limit { what, max, retry_after, .. } = *self.0;
         let refused = |error: GridError| Err(error.retry_after_ms(retry_after.as_millis() as u64));
         let mut used = self.0.used.lock();
-        let (total, holder) = (used.total.saturating_add(amount), holder.filter(|_| amount > 0));
+        let total = used.total().bytes().saturating_add(amount);
+        let holder = holder.filter(|_| amount > 0);
         if let Some(holder) = holder
-            && !is_within_share(used.by_holder.get(holder).copied().unwrap_or(0), total, max)
+            && !is_within_share(used.of(holder).bytes(), total, max)
         {
             return refused(beyond_share(holder, &format!("this extension's {what}")));
         }
@@ -61,25 +45,7 @@ impl Shares {
             let text = format!("this extension has reached its limit of {what}; try again later");
             return refused(GridError::new(Reason::Overloaded, text));
         }
-        used.total = total;
-        if let Some(holder) = holder {
-            *used.by_holder.entry(Arc::clone(holder)).or_default() += amount;
-        }
-        Ok(Taken { limit: Arc::clone(&self.0), holder: holder.cloned(), amount })
-    }
-}
-
-impl Drop for Taken {
-    fn drop(&mut self) {
-        let mut used = self.limit.used.lock();
-        used.total -= self.amount;
-        if let Some(Entry::Occupied(mut held)) = self.holder.take().map(|holder| used.by_holder.entry(holder))
-        {
-            *held.get_mut() -= self.amount;
-            if *held.get() == 0 {
-                held.remove();
-            }
-        }
+        Ok(used.take(holder.map(|holder| &**holder), amount))
     }
 }
 
@@ -99,6 +65,6 @@ mod tests {
         assert!(all[0].1.starts_with("'eve' has used up its share of this extension's things"));
         assert!(all[2].1.contains("has reached its limit of things"));
         drop(all);
-        assert!(shares.used() == 0 && shares.0.used.lock().by_holder.is_empty());
+        assert!(shares.used() == 0 && shares.0.used.lock().of("eve").messages() == 0);
     }
 }

@@ -33,6 +33,7 @@ mod serving;
 mod sets;
 mod tasks;
 mod thread_pool;
+mod timing;
 mod tracer;
 
 pub use blocking::{Blocking, TokioBlocking, blocking};
@@ -59,6 +60,7 @@ pub use serve::{cut_when, serve, serve_until_cut};
 pub use serving::{LentThread, ServingThreads};
 pub use sets::{next_of, poll_next_of};
 pub use tasks::{OnEnd, Tasks};
+pub use timing::Timing;
 pub use tracer::{Hop, Span, Tracer};
 
 use std::sync::Arc;

@@ -6,7 +6,10 @@
 use crate::{GridError, Reason};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 /// Metadata key of an [`Overloaded`](Reason::Overloaded) error: the limit of which the caller has used up its share.
@@ -43,6 +46,141 @@ pub const fn is_backlog_within_share(held: usize, used: usize, max: usize) -> bo
 pub fn beyond_share(caller: &str, what: &str) -> GridError {
     let text = format!("'{caller}' has used up its share of {what}, and the rest is kept for other callers");
     GridError::new(Reason::Overloaded, text).with(SHARE, what).retry_after_ms(RETRY_AFTER_MS)
+}
+
+/// A number of messages, and the total size of their requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    messages: usize,
+    bytes: usize,
+}
+
+impl Amount {
+    pub const fn new(messages: usize, bytes: usize) -> Self {
+        Self { messages, bytes }
+    }
+
+    pub fn messages(self) -> usize {
+        self.messages
+    }
+
+    pub fn bytes(self) -> usize {
+        self.bytes
+    }
+
+    pub fn plus(self, other: Self) -> Self {
+        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
+    }
+
+    /// `other` must be a part of this amount.
+    pub fn minus(self, other: Self) -> Self {
+        Self { messages: self.messages - other.messages, bytes: self.bytes - other.bytes }
+    }
+
+    pub fn is_within(self, max: Self) -> bool {
+        self.messages <= max.messages && self.bytes <= max.bytes
+    }
+
+    /// [`is_within_share`] for a caller that holds this amount, and for both numbers.
+    pub fn is_within_share(self, used: Self, max: Self) -> bool {
+        is_within_share(self.messages, used.messages, max.messages)
+            && is_within_share(self.bytes, used.bytes, max.bytes)
+    }
+}
+
+/// Counts what one caller holds, or what all of them hold.
+#[derive(Debug, Default)]
+pub struct Counter {
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+impl Counter {
+    pub fn amount(&self) -> Amount {
+        Amount::new(self.messages.load(Relaxed), self.bytes.load(Relaxed))
+    }
+
+    pub fn add(self: Arc<Self>, bytes: usize) -> Counted {
+        self.messages.fetch_add(1, Relaxed);
+        self.bytes.fetch_add(bytes, Relaxed);
+        Counted { counter: self, bytes }
+    }
+}
+
+/// One message, which counts until this is dropped.
+#[derive(Debug)]
+pub struct Counted {
+    counter: Arc<Counter>,
+    bytes: usize,
+}
+
+impl Counted {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn set_bytes(&mut self, bytes: usize) {
+        self.counter.bytes.fetch_add(bytes, Relaxed);
+        self.counter.bytes.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Relaxed);
+    }
+
+    /// Returns what the counter has besides this message.
+    pub fn others(&self) -> Amount {
+        self.counter.amount().minus(Amount::new(1, self.bytes))
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.counter.messages.fetch_sub(1, Relaxed);
+        self.counter.bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// The use of one limit, in total and by each caller.
+#[derive(Debug, Default)]
+pub struct Usage {
+    total: Arc<Counter>,
+    callers: ByCaller<Counter>,
+}
+
+/// A part of a limit. Released when dropped.
+#[derive(Debug)]
+pub struct Taken {
+    total: Counted,
+    _of_caller: Option<Counted>,
+}
+
+impl Usage {
+    pub fn total(&self) -> Amount {
+        self.total.amount()
+    }
+
+    pub fn of(&self, caller: &str) -> Amount {
+        self.callers.amount_of(caller)
+    }
+
+    /// Counts one message. Without a caller, it counts only towards the total.
+    pub fn take(&mut self, caller: Option<&str>, bytes: usize) -> Taken {
+        let _of_caller = caller.map(|caller| self.callers.add(caller, bytes));
+        Taken { total: Arc::clone(&self.total).add(bytes), _of_caller }
+    }
+}
+
+impl Taken {
+    pub fn bytes(&self) -> usize {
+        self.total.bytes
+    }
+}
+
+impl ByCaller<Counter> {
+    pub fn amount_of(&self, caller: &str) -> Amount {
+        self.get(caller).map(|counter| counter.amount()).unwrap_or_default()
+    }
+
+    pub fn add(&mut self, caller: &str, bytes: usize) -> Counted {
+        self.get_or_insert_with(caller, Counter::default).add(bytes)
+    }
 }
 
 /// One value for each caller, which exists for as long as somebody refers to it.

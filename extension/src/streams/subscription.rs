@@ -8,7 +8,7 @@ use super::{
     permits::Payer,
 };
 use afdg_proto::status::of_call_error;
-use afdg_router::Taken;
+use afdg_types::shares::Taken;
 use afdg_types::{AgentRef, CallError, GridError, Reason};
 use futures::{FutureExt, Stream};
 use std::{

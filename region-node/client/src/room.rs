@@ -2,9 +2,8 @@
 
 use afdg_types::{
     GridError, Reason,
-    shares::{Holder, beyond_share, is_within_share, open_part},
+    shares::{Amount, Holder, Taken, Usage, beyond_share, open_part},
 };
-use std::collections::{BTreeMap, btree_map::Entry};
 
 /// Maximum number of messages that wait for the transport to one node.
 pub(crate) const QUEUED_MESSAGES_MAX: usize = 16_384;
@@ -17,23 +16,7 @@ const FULL_RETRY_AFTER_MS: u64 = 50;
 
 /// Counts the queued messages whose senders still wait.
 #[derive(Default)]
-pub(crate) struct Room {
-    all: Queued,
-    /// A client's entry is removed with its last message.
-    by_holder: BTreeMap<Holder, Queued>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Queued {
-    pub(crate) messages: usize,
-    pub(crate) bytes: usize,
-}
-
-/// The place of one message. It has to be returned with [`Room::release`].
-pub(crate) struct Place {
-    holder: Option<Holder>,
-    pub(crate) bytes: usize,
-}
+pub(crate) struct Room(Usage);
 
 impl Room {
     pub(crate) fn take(
@@ -41,39 +24,27 @@ impl Room {
         holder: Option<&Holder>,
         bytes: usize,
         is_watch: bool,
-    ) -> Result<Place, GridError> {
-        let used = self.all.with(bytes);
+    ) -> Result<Taken, GridError> {
+        let used = self.0.total().plus(Amount::new(1, bytes));
         let messages_max = if is_watch { QUEUED_BEFORE_WATCH_MAX } else { QUEUED_MESSAGES_MAX };
-        if used.messages > messages_max || used.bytes > QUEUED_BYTES_MAX {
+        if !used.is_within(Amount::new(messages_max, QUEUED_BYTES_MAX)) {
             return Err(self.full());
         }
         if let Some(holder) = holder {
-            let held = self.by_holder.get(holder).copied().unwrap_or_default();
+            let held = self.0.of(holder);
             // One client alone must not stop the watches of the others.
-            let is_within = held.messages < open_part(QUEUED_BEFORE_WATCH_MAX)
-                && is_within_share(held.messages, used.messages, QUEUED_MESSAGES_MAX)
-                && is_within_share(held.bytes, used.bytes, QUEUED_BYTES_MAX);
+            let is_within = held.messages() < open_part(QUEUED_BEFORE_WATCH_MAX)
+                && held.is_within_share(used, Amount::new(QUEUED_MESSAGES_MAX, QUEUED_BYTES_MAX));
             if !is_within {
                 return Err(beyond_share(holder, "this extension's queue for a node"));
             }
-            self.by_holder.insert(holder.clone(), held.with(bytes));
         }
-        self.all = used;
-        Ok(Place { holder: holder.cloned(), bytes })
-    }
-
-    pub(crate) fn release(&mut self, Place { holder, bytes }: Place) {
-        self.all = self.all.without(bytes);
-        if let Some(Entry::Occupied(mut held)) = holder.map(|holder| self.by_holder.entry(holder)) {
-            *held.get_mut() = held.get().without(bytes);
-            if held.get().messages == 0 {
-                held.remove();
-            }
-        }
+        Ok(self.0.take(holder.map(|holder| &**holder), bytes))
     }
 
     pub(crate) fn full(&self) -> GridError {
-        let Queued { messages, bytes } = self.all;
+        let messages = self.0.total().messages();
+        let bytes = self.0.total().bytes();
         let text =
             format!("{messages} messages with {bytes} bytes wait for the node's connection; try again later");
         GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS)
@@ -81,16 +52,6 @@ impl Room {
 
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.all == Queued::default() && self.by_holder.is_empty()
-    }
-}
-
-impl Queued {
-    pub(crate) fn with(self, bytes: usize) -> Self {
-        Self { messages: self.messages + 1, bytes: self.bytes + bytes }
-    }
-
-    pub(crate) fn without(self, bytes: usize) -> Self {
-        Self { messages: self.messages - 1, bytes: self.bytes - bytes }
+        self.0.total() == Amount::default()
     }
 }

@@ -5,13 +5,13 @@
 
 use crate::{
     ForwardError, ForwardResult,
-    room::{Place, QUEUED_BYTES_MAX, QUEUED_MESSAGES_MAX, Queued, Room},
+    room::{QUEUED_BYTES_MAX, QUEUED_MESSAGES_MAX, Room},
 };
 use afdg_proto::pb::internal::{Forwarded, OutcomeFrame, forwarded};
 use afdg_types::{
     FairQueue, GridError, Reason,
     limits::{FRAME_BYTES_TARGET, MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
-    shares::Holder,
+    shares::{Amount, Holder, Taken},
 };
 use std::{
     collections::HashMap,
@@ -31,7 +31,7 @@ pub(crate) struct Traffic {
     /// `waiting` and are skipped when a frame is built.
     queue: FairQueue<Forwarded>,
     room: Room,
-    abandoned: Queued,
+    abandoned: Amount,
     waiting: HashMap<u64, Waiting, BuildHasherDefault<RequestIdHasher>>,
     /// Number of watches in `waiting`. They don't count towards its limit, because the limit on streams bounds them.
     watches: usize,
@@ -66,7 +66,7 @@ impl Default for Traffic {
         Self {
             queue: FairQueue::new(|message| &message.r#type, bytes_of),
             room: Room::default(),
-            abandoned: Queued::default(),
+            abandoned: Amount::default(),
             waiting: HashMap::default(),
             watches: 0,
             last_request_id: 0,
@@ -82,7 +82,7 @@ impl Default for Traffic {
 struct Waiting {
     reply: oneshot::Sender<ForwardResult>,
     /// `None` once the message was sent.
-    place: Option<Place>,
+    place: Option<Taken>,
     is_watch: bool,
 }
 
@@ -141,11 +141,10 @@ impl Traffic {
             let Some(place) =
                 self.waiting.get_mut(&message.request_id).and_then(|waiting| waiting.place.take())
             else {
-                self.abandoned = self.abandoned.without(bytes_of(&message));
+                self.abandoned = self.abandoned.minus(Amount::new(1, bytes_of(&message)));
                 continue;
             };
-            frame_bytes += place.bytes;
-            self.room.release(place);
+            frame_bytes += place.bytes();
             messages.push(message);
         }
         messages
@@ -166,7 +165,7 @@ impl Traffic {
     /// Fails all messages, because the connection has ended. Removes and returns their waiters.
     pub(crate) fn fail_all(&mut self, why: &str) -> Vec<Settled> {
         self.queue.clear();
-        (self.room, self.abandoned) = Default::default();
+        self.abandoned = Amount::default();
         self.watches = 0;
         std::mem::take(&mut self.waiting)
             .into_values()
@@ -194,13 +193,12 @@ impl Traffic {
     }
 
     /// Removing abandoned messages visits the whole queue, so it waits until they take an eighth of a limit.
-    fn abandon(&mut self, place: Place) {
-        self.abandoned = self.abandoned.with(place.bytes);
-        self.room.release(place);
-        if self.abandoned.messages > QUEUED_MESSAGES_MAX / 8 || self.abandoned.bytes > QUEUED_BYTES_MAX / 8 {
+    fn abandon(&mut self, place: Taken) {
+        self.abandoned = self.abandoned.plus(Amount::new(1, place.bytes()));
+        if !self.abandoned.is_within(Amount::new(QUEUED_MESSAGES_MAX / 8, QUEUED_BYTES_MAX / 8)) {
             let waiting = &self.waiting;
             self.queue.retain(|message| waiting.contains_key(&message.request_id));
-            self.abandoned = Queued::default();
+            self.abandoned = Amount::default();
         }
     }
 }
@@ -337,7 +335,7 @@ mod tests {
             assert!(traffic.enqueue(Some(&ann), message(MESSAGE_BYTES_MAX)).is_ok());
             assert!(traffic.enqueue(None, watch()).is_ok());
             while !traffic.next_frame().is_empty() {}
-            assert!(traffic.room.is_empty() && traffic.abandoned == Queued::default());
+            assert!(traffic.room.is_empty() && traffic.abandoned == Amount::default());
         }
     }
 

@@ -46,7 +46,6 @@ use crate::{
     now::Now,
     outbox::Outbox,
     program::Program,
-    quota::Amount,
 };
 use afdg_types::{
     AgentRef, ClusterSettings, GridError, MessageId, MessageIdKind, MessageKind, NodeId, Reason, RegionId,
@@ -55,6 +54,7 @@ use afdg_types::{
     limits::{self, LimitScale},
     named_limits::LIMIT_TYPE,
     planted::{Bug, planted},
+    shares::Amount,
 };
 use std::sync::Arc;
 

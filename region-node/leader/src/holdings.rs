@@ -1,35 +1,24 @@
 //! The unfinished messages of each caller, which decide about its [share](afdg_types::shares) of the region's limits.
 
-use crate::quota::Amount;
 use afdg_types::{
     GridError, Origin,
     access::{ANONYMOUS, AccessRules},
-    shares::{ByCaller, beyond_share, is_within_share, open_part},
+    shares::{Amount, ByCaller, Counted, Counter, beyond_share, open_part},
     subscriptions::TOPIC_METADATA,
 };
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Holdings {
-    identified: ByCaller<Counts>,
+    identified: ByCaller<Counter>,
     /// Also has the messages that neither a client nor a record has caused.
-    anonymous: Arc<Counts>,
-}
-
-#[derive(Debug, Default)]
-struct Counts {
-    messages: AtomicUsize,
-    bytes: AtomicUsize,
+    anonymous: Arc<Counter>,
 }
 
 /// Counts one message for its caller until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Held {
-    counts: Arc<Counts>,
-    bytes: usize,
+    counted: Counted,
     is_of_record: bool,
 }
 
@@ -43,13 +32,11 @@ pub(crate) struct Holder<'a> {
 
 impl Holdings {
     pub fn add(&mut self, origin: &Origin, bytes: usize) -> Held {
-        let counts = match caller_of(origin) {
-            Some(caller) => self.identified.get_or_insert_with(caller, Counts::default),
-            None => Arc::clone(&self.anonymous),
+        let counted = match caller_of(origin) {
+            Some(caller) => self.identified.add(caller, bytes),
+            None => Arc::clone(&self.anonymous).add(bytes),
         };
-        counts.messages.fetch_add(1, Relaxed);
-        counts.bytes.fetch_add(bytes, Relaxed);
-        Held { counts, bytes, is_of_record: is_of_record(origin) }
+        Held { counted, is_of_record: is_of_record(origin) }
     }
 
     /// Returns the bytes of the caller that has the most, apart from `holder`. Visits all callers.
@@ -57,7 +44,7 @@ impl Holdings {
         let own = self.identified.get(holder.name).unwrap_or_else(|| Arc::clone(&self.anonymous));
         let all = self.identified.values().chain([Arc::clone(&self.anonymous)]);
         all.filter(|counts| !Arc::ptr_eq(counts, &own))
-            .map(|counts| counts.bytes.load(Relaxed))
+            .map(|counts| counts.amount().bytes())
             .max()
             .unwrap_or(0)
     }
@@ -68,7 +55,7 @@ impl Holdings {
             return None;
         }
         let held = match caller_of(origin) {
-            Some(caller) => self.identified.get(caller).as_deref().map(Counts::amount).unwrap_or_default(),
+            Some(caller) => self.identified.amount_of(caller),
             None => self.anonymous.amount(),
         };
         Some(Holder { name: caller_of(origin).unwrap_or(ANONYMOUS), held, rules })
@@ -84,34 +71,19 @@ pub(crate) fn is_of_record(origin: &Origin) -> bool {
     origin.metadata().contains_key(TOPIC_METADATA)
 }
 
-impl Counts {
-    fn amount(&self) -> Amount {
-        Amount::new(self.messages.load(Relaxed), self.bytes.load(Relaxed))
-    }
-}
-
 impl Held {
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.counted.bytes()
     }
 
     /// Returns what the caller holds besides this message, or `None` if a record has caused it. Records are never held back
     /// for a share: their subscription would fill the room with later records, and starve them.
     pub fn others(&self) -> Option<Amount> {
-        let all = (!self.is_of_record).then(|| self.counts.amount())?;
-        Some(Amount::new(all.messages() - 1, all.bytes() - self.bytes))
+        (!self.is_of_record).then(|| self.counted.others())
     }
 
     pub fn set_bytes(&mut self, bytes: usize) {
-        self.counts.bytes.fetch_add(bytes, Relaxed);
-        self.counts.bytes.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Relaxed);
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.counts.messages.fetch_sub(1, Relaxed);
-        self.counts.bytes.fetch_sub(self.bytes, Relaxed);
+        self.counted.set_bytes(bytes);
     }
 }
 
@@ -139,9 +111,7 @@ impl Holder<'_> {
 
     /// Checks whether the caller may raise the use of the limit `what` to `used`. Administrators have no share.
     pub fn check(&self, used: Amount, max: Amount, what: impl FnOnce() -> String) -> Result<(), GridError> {
-        let is_within = is_within_share(self.held.messages(), used.messages(), max.messages())
-            && is_within_share(self.held.bytes(), used.bytes(), max.bytes());
-        self.refuse_unless(is_within, what)
+        self.refuse_unless(self.held.is_within_share(used, max), what)
     }
 
     /// Like [`Holder::check`], for a limit on messages in flight. Stored sends get turns only while less than half of it is

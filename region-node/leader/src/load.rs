@@ -8,12 +8,11 @@ use crate::{
     miscount::{Miscount, Underflow},
     now::Now,
     pace::{Hop, INTERVAL, Pace, PaceLimit, RunningHandlers},
-    quota::Amount,
 };
 use afdg_types::{
     AgentRef, GridError, PER_SECOND, RateLimiter, Reason, TypeLimit, TypeLimits,
     limits::{self, LimitScale},
-    shares::is_backlog_within_share,
+    shares::{Amount, is_backlog_within_share},
 };
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -286,7 +286,7 @@ impl SendState {
                 reason: Reason::SendExpired | Reason::MessageCancelled | Reason::TurnAbandoned,
                 message,
             }) => message.split_once(LAST_ATTEMPT).map(|(_, last)| last.to_owned()),
-            Some(TurnReply::Failed { reason, message }) => Some(format!("{reason}: {message}")),
+            Some(TurnReply::Failed { reason, message, .. }) => Some(format!("{reason}: {message}")),
             Some(TurnReply::Response(_)) | None => None,
         };
         match last {
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn a_send_that_expires_again_repeats_only_the_handlers_error() {
         let expire = |reason, message: &str| {
-            let last_failure = Some(Box::new(TurnReply::Failed { reason, message: message.to_owned() }));
+            let last_failure = Some(Box::new(TurnReply::failed(reason, message.to_owned())));
             let send = SendState {
                 sender: None,
                 accepted_ms: 0,

@@ -1,5 +1,7 @@
 //! Counters that disagree with the state that they count. See [`crate::Leadership::validate`].
 
+use afdg_types::shares::Amount;
+
 /// A wrong counter, which is a defect of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Miscount {
@@ -38,6 +40,14 @@ impl Underflow {
             self.0 = Some(Box::new(Miscount::Underflow { counter, counted: *value, amount }));
         }
         *value = value.saturating_sub(amount);
+    }
+
+    pub fn subtract_amount(&mut self, value: &mut Amount, amount: Amount) {
+        let mut messages = value.messages();
+        let mut bytes = value.bytes();
+        self.subtract("stored messages", &mut messages, amount.messages());
+        self.subtract("stored bytes", &mut bytes, amount.bytes());
+        *value = Amount::new(messages, bytes);
     }
 
     pub fn check(&self) -> Result<(), Miscount> {

@@ -9,10 +9,11 @@ use crate::{
     load::overloaded,
     miscount::{Miscount, Underflow},
     now::Now,
-    quota::Amount,
 };
 use afdg_region_machine::op::SubscribedRecord;
-use afdg_types::{AgentRef, GridError, MessageId, Reason, SubscriptionId, topics::PartitionId};
+use afdg_types::{
+    AgentRef, GridError, MessageId, Reason, SubscriptionId, shares::Amount, topics::PartitionId,
+};
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -190,7 +191,7 @@ impl Offers {
     /// The operation of a part is applied. It has changed nothing if there is a `refusal`.
     pub fn end_part(&mut self, offer: &mut OpenOffer, part: Amount, refusal: Option<GridError>) {
         if let Some(intake) = self.intakes.get_mut(&offer.agent_type) {
-            intake.uncommitted.subtract(part, &mut self.underflow);
+            self.underflow.subtract_amount(&mut intake.uncommitted, part);
         }
         self.underflow.subtract("parts of an offer", &mut offer.parts_in_flight, 1);
         if let Some(error) = refusal {

@@ -9,7 +9,7 @@ use crate::{
     input::{Delivery, FailedDelivery},
     lane::LaneKey,
     now::Now,
-    quota::{Amount, Quota},
+    quota::Quota,
 };
 use afdg_agent::host::SendRetry;
 use afdg_region_machine::{
@@ -19,6 +19,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, CallError, GridError, Reason, Retry,
     limits::{self, LimitScale},
+    shares::Amount,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -4,7 +4,7 @@
 //! other types.
 
 use crate::miscount::{Miscount, Underflow};
-use afdg_types::limits::LimitScale;
+use afdg_types::{limits::LimitScale, shares::Amount};
 use std::collections::BTreeMap;
 
 /// The sends in the inbox by the type of their receivers, or in the outbox by the type of their senders.
@@ -18,22 +18,20 @@ pub(crate) struct Quota {
     underflow: Underflow,
 }
 
-/// A number of messages, and the total size of their requests.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amount {
-    messages: usize,
-    bytes: usize,
-}
-
 impl Quota {
     pub fn new(messages_max: usize, bytes_max: usize) -> Self {
         let max = Amount::new(messages_max, bytes_max);
-        let (total, types, underflow) = Default::default();
-        Self { unit_max: max, max, total, types, underflow }
+        Self {
+            unit_max: max,
+            max,
+            total: Amount::default(),
+            types: BTreeMap::new(),
+            underflow: Underflow::default(),
+        }
     }
 
     pub fn set_scale(&mut self, scale: LimitScale) {
-        self.max = Amount::new(scale.of(self.unit_max.messages), scale.of(self.unit_max.bytes));
+        self.max = Amount::new(scale.of(self.unit_max.messages()), scale.of(self.unit_max.bytes()));
     }
 
     pub fn total(&self) -> Amount {
@@ -49,12 +47,12 @@ impl Quota {
     }
 
     pub fn remove(&mut self, agent_type: &str, amount: Amount) {
-        self.total.subtract(amount, &mut self.underflow);
+        self.underflow.subtract_amount(&mut self.total, amount);
         let Some(used) = self.types.get_mut(agent_type) else {
-            return Amount::default().subtract(amount, &mut self.underflow);
+            return self.underflow.subtract_amount(&mut Amount::default(), amount);
         };
-        used.subtract(amount, &mut self.underflow);
-        if used.messages == 0 {
+        self.underflow.subtract_amount(used, amount);
+        if used.messages() == 0 {
             self.types.remove(agent_type);
         }
     }
@@ -67,7 +65,7 @@ impl Quota {
     /// Returns what the type and what all types would use with `amount` more, each with its limit.
     pub fn uses_with(&self, agent_type: &str, amount: Amount) -> [(Amount, Amount); 2] {
         let used = self.types.get(agent_type).copied().unwrap_or_default();
-        let half = Amount::new(self.max.messages / 2, self.max.bytes / 2);
+        let half = Amount::new(self.max.messages() / 2, self.max.bytes() / 2);
         [(used.plus(amount), half), (self.total.plus(amount), self.max)]
     }
 
@@ -79,35 +77,8 @@ impl Quota {
     /// a type was forgotten with a rest of bytes.
     pub fn validate(&self) -> Result<(), Miscount> {
         self.underflow.check()?;
-        let bytes = self.types.values().map(|used| used.bytes).sum();
-        Miscount::compare("stored bytes", "all types", self.total.bytes, bytes)
-    }
-}
-
-impl Amount {
-    pub fn new(messages: usize, bytes: usize) -> Self {
-        Self { messages, bytes }
-    }
-
-    pub fn messages(self) -> usize {
-        self.messages
-    }
-
-    pub fn bytes(self) -> usize {
-        self.bytes
-    }
-
-    pub fn plus(self, other: Self) -> Self {
-        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
-    }
-
-    pub fn subtract(&mut self, other: Self, underflow: &mut Underflow) {
-        underflow.subtract("stored messages", &mut self.messages, other.messages);
-        underflow.subtract("stored bytes", &mut self.bytes, other.bytes);
-    }
-
-    pub fn is_within(self, max: Self) -> bool {
-        self.messages <= max.messages && self.bytes <= max.bytes
+        let bytes = self.types.values().map(|used| used.bytes()).sum();
+        Miscount::compare("stored bytes", "all types", self.total.bytes(), bytes)
     }
 }
 

@@ -14,7 +14,6 @@
 use crate::{
     miscount::{Miscount, Underflow},
     now::Now,
-    quota::Amount,
 };
 use afdg_agent::{
     due_times::{DueTimes, Firing},
@@ -30,6 +29,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, MessageId, Missed,
     limits::{AGENT_SCHEDULES_MAX, LimitScale, REGION_SCHEDULES_MAX},
+    shares::Amount,
     topics::{GROUP_TYPE, REGION_GROUPS_MAX},
 };
 use std::{
@@ -370,7 +370,7 @@ impl Schedules {
         self.take_firing_to_itself(agent, name);
         if let Some(amount) = self.state(agent, name).and_then(|state| state.firing.take()) {
             self.underflow.subtract("firing schedules", &mut self.firing, 1);
-            self.firing_amount.subtract(amount, &mut self.underflow);
+            self.underflow.subtract_amount(&mut self.firing_amount, amount);
         }
     }
 

@@ -3,13 +3,13 @@
 use crate::{
     holdings::{Holder, Holdings},
     miscount::Miscount,
-    quota::{Amount, Quota},
+    quota::Quota,
 };
 use afdg_region_machine::{Suspended, table::inbox::AcceptedSend};
 use afdg_types::{
     AgentError, AgentRef, Code, MessageId,
     limits::{self, LimitScale},
-    shares::open_part,
+    shares::{Amount, open_part},
 };
 use std::collections::{BTreeMap, BTreeSet};
 

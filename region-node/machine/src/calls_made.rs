@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn a_refusal_after_the_callee_changed_others_is_inherited() {
         let mut made = CallsMade::default();
-        let abandoned = TurnReply::Failed { reason: Reason::TurnAbandoned, message: String::new() };
+        let abandoned = TurnReply::failed(Reason::TurnAbandoned, String::new());
         let in_part =
             TurnReply::Refused(afdg_types::AgentError::refused("NO", "no").with(CHANGED_OTHERS, true));
         for (number, end) in (0..).zip([refused(), abandoned, in_part]) {

@@ -8,7 +8,7 @@ use afdg_process::{
     AppSettings, ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile,
     TracesFile, environment, peer_token,
 };
-use afdg_replication::CheckpointPolicy;
+use afdg_replication::{CheckpointPolicy, Substitutes};
 use afdg_types::{Role, check_advertised, limits::NODE_NAME_BYTES_MAX};
 use serde::Deserialize;
 use std::{path::PathBuf, time::Duration};
@@ -128,7 +128,10 @@ pub fn resolve(
         )?,
         timing: file.timing.resolve(settings)?,
         checkpoints: checkpoints(file.checkpoints, settings)?,
-        substitutes: afdg_process::substitutes(settings)?,
+        substitutes: Substitutes {
+            format_version: afdg_process::format_version(settings)?,
+            ..Substitutes::default()
+        },
         fail_points: fail_points(settings)?,
     };
     let name = &config.name;

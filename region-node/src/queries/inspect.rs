@@ -304,7 +304,7 @@ pub fn open_promise((key, step): (StepKey, StoredStep)) -> Option<OpenPromise> {
 pub fn error_of(failure: &TurnReply) -> (String, String) {
     match failure {
         TurnReply::Refused(error) => (error.reason.clone(), error.message.clone()),
-        TurnReply::Failed { reason, message } => (reason.as_str().to_owned(), message.clone()),
+        TurnReply::Failed { reason, message, .. } => (reason.as_str().to_owned(), message.clone()),
         TurnReply::Response(_) => Default::default(),
     }
 }

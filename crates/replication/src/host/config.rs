@@ -2,6 +2,7 @@
 
 use crate::{disk_space::DiskSpace, substitutes::Substitutes, wal::WalOptions};
 use afdg_proto::peer_auth::PeerToken;
+use afdg_runtime::Timing;
 use afdg_types::Role;
 use openraft::{Config, SnapshotPolicy};
 use std::{collections::BTreeMap, path::PathBuf};
@@ -25,20 +26,6 @@ pub struct HostConfig {
     /// Free space of the disk. The caller must run [`DiskSpace::watch`] to keep it up to date.
     pub disk_space: DiskSpace,
     pub substitutes: Substitutes,
-}
-
-/// Intervals of heartbeats and election timeouts, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
-    pub heartbeat_ms: u64,
-    pub election_min_ms: u64,
-    pub election_max_ms: u64,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self { heartbeat_ms: 250, election_min_ms: 500, election_max_ms: 900 }
-    }
 }
 
 /// Conditions for making checkpoints. Each of them is sufficient.

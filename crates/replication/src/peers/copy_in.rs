@@ -1,9 +1,8 @@
 //! Receives a copy of another server's rows, with their segments.
 
 use super::{
-    copy_out::{BATCH_PARTS_MAX, PART_BYTES, UNKNOWN_COPY},
+    copy_out::{BATCH_PARTS_MAX, PART_BYTES},
     link::Links,
-    service::OTHER_SERVER,
 };
 use crate::{
     codec,
@@ -12,7 +11,7 @@ use crate::{
     row_store::{CheckpointStore, Replacement, RowStore},
     segments::SegmentsIn,
 };
-use afdg_proto::pb::internal::{CopiedRows, CopyRowsRequest};
+use afdg_proto::pb::internal::{CopiedRows, CopyRowsRequest, PeerObstacle};
 use afdg_runtime::{Blocking, blocking};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
@@ -201,12 +200,19 @@ impl CopyIn {
             received: self.received,
             complete: until.is_none(),
         };
-        let mut parts = self.receiving.links.copy_rows(request).await.map_err(|error| {
-            let why = error.to_string();
-            // Before the first part, the caller can choose another server instead.
-            let is_gone = why.contains(UNKNOWN_COPY) || why.contains(OTHER_SERVER);
-            if self.received == 0 || is_gone { Interrupted::Failed(why) } else { Interrupted::Lost(why) }
-        })?;
+        let mut parts =
+            self.receiving.links.copy_rows(request).await.map_err(|error| match error.obstacle() {
+                // Its refusal may quote this server's own last one.
+                PeerObstacle::CopiesRows | PeerObstacle::CannotCopy if self.received == 0 => {
+                    Interrupted::Failed("that server lacks them too".to_owned())
+                }
+                PeerObstacle::UnknownCopy | PeerObstacle::OtherServer => {
+                    Interrupted::Failed(error.to_string())
+                }
+                // Before the first part, the caller can choose another server instead.
+                _ if self.received == 0 => Interrupted::Failed(error.to_string()),
+                _ => Interrupted::Lost(error.to_string()),
+            })?;
         loop {
             let mut ranges = Vec::new();
             let after = take_batch(&mut parts, self.received, &mut ranges).await;

@@ -2,11 +2,12 @@
 //!
 //! A copy survives a lost connection: the receiver says how many parts have arrived, and the rest is sent again.
 
-use super::service::refuse;
+use super::refusal::{Refusal, refuse};
 use crate::{
     codec,
     row_store::{CopiedRange, RowCopy, RowStore},
 };
+use afdg_proto::pb::internal::PeerObstacle;
 use afdg_proto::pb::internal::{CopiedRows, CopyRowsRequest};
 use afdg_runtime::{Blocking, blocking};
 use afdg_types::{
@@ -170,17 +171,17 @@ impl CopiesOut {
         &self,
         request: &CopyRowsRequest,
         rows: &Arc<RowStore>,
-    ) -> Result<(Arc<Mutex<CopyOut>>, u64), String> {
+    ) -> Result<(Arc<Mutex<CopyOut>>, u64), Refusal> {
         let mut copies = self.copies.lock();
         let key = (request.group, request.receiver);
         if request.received > 0 {
-            let copy = copies.get(&key).ok_or(UNKNOWN_COPY)?;
+            let copy = copies.get(&key).ok_or_else(unknown_copy)?;
             let stream = copy.lock().continue_after(request.received)?;
             return Ok((Arc::clone(copy), stream));
         }
         copies.remove(&key);
         if copies.len() >= COPIES_MAX {
-            return Err(format!("this server sends {COPIES_MAX} copies already"));
+            return Err(format!("this server sends {COPIES_MAX} copies already").into());
         }
         let copy = Arc::new(Mutex::new(CopyOut {
             rows: Some(rows.begin_copy()),
@@ -261,8 +262,9 @@ fn read_parts(copy: &Mutex<CopyOut>, mut rows: RowCopy) -> Result<(Vec<CopiedRow
     Ok((parts.collect(), copy.mark.is_some()))
 }
 
-/// The error for a receiver that continues a copy which this server does not have. The receiver starts again.
-pub const UNKNOWN_COPY: &str = "this server has no such copy any more";
+fn unknown_copy() -> Refusal {
+    Refusal::new(PeerObstacle::UnknownCopy, "this server has no such copy any more")
+}
 
 impl CopyOut {
     /// Returns the number of parts sent so far.
@@ -272,9 +274,9 @@ impl CopyOut {
 
     /// Forgets the first `received` parts, and repeats the ranges of all others. Returns the number of the new stream. An
     /// error changes nothing.
-    fn continue_after(&mut self, received: u64) -> Result<u64, &'static str> {
+    fn continue_after(&mut self, received: u64) -> Result<u64, Refusal> {
         if !(self.confirmed..=self.parts()).contains(&received) || self.is_complete {
-            return Err(UNKNOWN_COPY);
+            return Err(unknown_copy());
         }
         // While a lost stream still reads a part, the copy can't continue.
         let rows = self.rows.as_mut().ok_or("the copy is busy; try again")?;

@@ -5,7 +5,8 @@ use super::frames::frames;
 use crate::addresses::Addresses;
 use afdg_proto::{
     pb::internal::{
-        CopiedRows, CopyRowsRequest, InstallSnapshotRequest, PeerKind, PeerMessage, peer_client::PeerClient,
+        CopiedRows, CopyRowsRequest, InstallSnapshotRequest, PeerKind, PeerMessage, PeerObstacle,
+        peer_client::PeerClient,
     },
     peer_auth::{PeerToken, ShowToken},
 };
@@ -50,9 +51,15 @@ pub enum RequestError {
     #[error("the connection to {address} broke before the answer came")]
     Lost { address: String },
     #[error("{address} did not handle the request: {why}")]
-    Refused { address: String, why: String },
+    Refused { address: String, why: String, obstacle: PeerObstacle },
     #[error("server {server} is too slow for the log, and gets a copy of the rows")]
     TooSlow { server: u64 },
+}
+
+impl RequestError {
+    pub(crate) fn obstacle(&self) -> PeerObstacle {
+        if let Self::Refused { obstacle, .. } = self { *obstacle } else { PeerObstacle::Unspecified }
+    }
 }
 
 /// Links to all peers, created on first use.
@@ -191,7 +198,8 @@ impl Links {
 }
 
 fn refused(address: &str, status: &Status) -> RequestError {
-    RequestError::Refused { address: address.to_owned(), why: status.message().to_owned() }
+    let super::Refusal { obstacle, why } = super::Refusal::of_status(status);
+    RequestError::Refused { address: address.to_owned(), why, obstacle }
 }
 
 /// The sending side of a connection. Cheap to clone.
@@ -378,7 +386,8 @@ fn deliver(address: &str, messages: Vec<PeerMessage>, pending: &Pending) {
         let result = if message.refusal.is_empty() {
             Ok(message.body)
         } else {
-            Err(RequestError::Refused { address: address.to_owned(), why: message.refusal })
+            let obstacle = message.obstacle();
+            Err(RequestError::Refused { address: address.to_owned(), why: message.refusal, obstacle })
         };
         // Fails if the requester no longer waits.
         let _ = answer.send(result);

@@ -17,6 +17,7 @@ mod copy_out;
 mod frames;
 mod link;
 mod network;
+mod refusal;
 mod segments_out;
 mod service;
 
@@ -24,4 +25,5 @@ pub use copy_in::{CopyIn, Receiving};
 pub use copy_out::CopiesOut;
 pub use link::{Client, Links};
 pub(crate) use network::{Acknowledged, PeerNetworks};
-pub use service::{COPIES_ROWS, GroupHandler, PeerEndpoint, PeerService};
+pub use refusal::Refusal;
+pub use service::{GroupHandler, PeerEndpoint, PeerService};

@@ -1,6 +1,7 @@
 //! openraft's network interface: requests of one group to one peer.
 
 use super::{
+    Refusal,
     commit_delay::DelayedCommits,
     link::{Answer, Links, RequestError},
 };
@@ -11,7 +12,7 @@ use crate::{
     raft_types::{AppendRequest, AppendResponse, LogId, Types, Vote, VoteRequest, VoteResponse, last_of},
     state_machine::SnapshotRows,
 };
-use afdg_proto::pb::internal::{InstallSnapshotRequest, PeerKind};
+use afdg_proto::pb::internal::{InstallSnapshotRequest, PeerKind, PeerObstacle};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, stream::BoxStream};
 use openraft::{
@@ -86,11 +87,11 @@ impl Acknowledged {
     ///
     /// Returns an error if the peer has lost its log since the request was sent. The response may be older than the loss,
     /// and openraft would count the lost entries towards a majority.
-    fn note(&self, peer: u64, sent: Sent, taken: Option<LogId>) -> Result<(), Unreachable<Types>> {
+    fn note(&self, peer: u64, sent: Sent, taken: Option<LogId>) -> Result<(), &'static str> {
         let mut known = self.0.lock();
         let log = known.entry(peer).or_default();
         if log.losses != sent.losses {
-            return Err(Unreachable::from_string("it has lost its log since the request was sent"));
+            return Err("it has lost its log since the request was sent");
         }
         log.last = log.last.max(taken.map(|taken| (sent.term, taken.index())));
         Ok(())
@@ -165,16 +166,14 @@ impl PeerNetwork {
     fn note<T>(
         problems: &PeerProblems,
         is_heartbeat: bool,
-        result: Result<T, RPCError<Types>>,
+        result: Result<T, Refusal>,
     ) -> Result<T, RPCError<Types>> {
-        /// openraft puts this in front of the reason. It is omitted, because the reason says the same.
-        const UNREACHABLE: &str = "Unreachable node: ";
-        match result.as_ref().map_err(ToString::to_string) {
+        match &result {
             Ok(_) if is_heartbeat => problems.note_heartbeat(),
             Ok(_) => problems.note_append(None),
-            Err(why) => problems.note_append(Some(why.strip_prefix(UNREACHABLE).unwrap_or(&why).to_owned())),
+            Err(failure) => problems.note_append(Some(failure.clone())),
         }
-        result
+        result.map_err(|failure| Unreachable::from_string(failure.why).into())
     }
 
     async fn send_append(&self, request: &AppendRequest) -> Result<Answer, RequestError> {
@@ -197,8 +196,8 @@ impl PeerNetwork {
         let answer = async move {
             let result = wait_append(answer).await.and_then(|response| {
                 // A peer's response must not be able to panic this server.
-                let unfit = || Unreachable::from_string("its response does not fit the request");
-                let result = response.into_result(prev, last).ok_or_else(unfit)?;
+                let result =
+                    response.into_result(prev, last).ok_or("its response does not fit the request")?;
                 match &result {
                     Ok(up_to) => self.acknowledged.note(self.target, sent, *up_to)?,
                     Err(AppendError::Conflict { .. }) => self.acknowledged.note_conflict(self.target, sent),
@@ -212,13 +211,11 @@ impl PeerNetwork {
     }
 }
 
-async fn wait_append(answer: Result<Answer, RequestError>) -> Result<AppendResponse, RPCError<Types>> {
-    let answer = answer.map_err(|error| unreachable(&error))?;
-    let body = match tokio::time::timeout(APPEND_TIMEOUT, answer.wait()).await {
-        Ok(result) => result.map_err(|error| unreachable(&error))?,
-        Err(elapsed) => return Err(unreachable(&elapsed)),
-    };
-    codec::decode_append_response(&body).map_err(|error| unreachable(&error))
+async fn wait_append(answer: Result<Answer, RequestError>) -> Result<AppendResponse, Refusal> {
+    let failed = |error: RequestError| Refusal::new(error.obstacle(), error.to_string());
+    let answered = tokio::time::timeout(APPEND_TIMEOUT, answer.map_err(failed)?.wait()).await;
+    let body = answered.map_err(|elapsed| elapsed.to_string())?.map_err(failed)?;
+    Ok(codec::decode_append_response(&body).map_err(|error| error.to_string())?)
 }
 
 /// An append in flight.
@@ -344,7 +341,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
                     Ok(body) if body.is_empty() => self.problems.note_copied_part(),
                     Ok(_) => self.problems.note_complete_copy(),
                     // The follower fetches the rows by itself, and refuses with another reason if that fails.
-                    Err(error) if error.to_string().ends_with(super::COPIES_ROWS) => self.problems.note_fetch(),
+                    Err(error) if error.obstacle() == PeerObstacle::CopiesRows => self.problems.note_fetch(),
                     Err(error) => {
                         self.problems.note_failed_copy(self.group, self.target, error.to_string());
                     }
@@ -372,7 +369,6 @@ impl RaftNetworkV2<Types> for PeerNetwork {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::COPIES_ROWS;
     use futures::{channel::mpsc, poll};
     use tokio::sync::oneshot;
 
@@ -442,15 +438,15 @@ mod tests {
         assert_eq!(known.in_term(2, 1), Some(1));
     }
 
-    /// [`COPIES_ROWS`] is recognised at the end of the text.
-    #[test]
-    fn the_problem_of_a_peer_is_its_own_refusal() {
-        let refused = RequestError::Refused { address: "a:1".to_owned(), why: COPIES_ROWS.to_owned() };
+    #[tokio::test]
+    async fn the_problem_of_a_peer_is_its_own_refusal() {
+        let obstacle = PeerObstacle::CopiesRows;
+        let refused = RequestError::Refused { address: "a:1".to_owned(), why: "no".to_owned(), obstacle };
         let problems = PeerProblems::default();
-        assert!(PeerNetwork::note::<()>(&problems, true, Err(unreachable(&refused))).is_err());
-        assert_eq!(problems.append(), format!("a:1 did not handle the request: {COPIES_ROWS}"));
+        assert!(PeerNetwork::note(&problems, true, wait_append(Err(refused)).await).is_err());
+        assert_eq!(problems.append(), Refusal::new(obstacle, "a:1 did not handle the request: no"));
         assert!(PeerNetwork::note(&problems, true, Ok(())).is_ok());
-        assert_eq!(problems.append(), "");
+        assert_eq!(problems.append(), Refusal::default());
     }
 
     #[tokio::test]

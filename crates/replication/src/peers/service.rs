@@ -1,7 +1,9 @@
 //! The receiving side: passes requests of peers to the replicas of their groups.
 
+use super::refusal::{Refusal, refuse};
 use super::{copy_out::CopiesOut, frames::frames, link::MEANT_FOR, segments_out};
 use crate::{disk_space::DiskSpace, row_store::RowStore};
+use afdg_proto::pb::internal::PeerObstacle;
 use afdg_proto::{
     pb::internal::{
         CopiedRows, CopyRowsRequest, IdentifyRequest, IdentifyResponse, InstallSnapshotRequest,
@@ -30,10 +32,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Maximum number of requests of one connection in progress. At this number, reading pauses.
 const CONNECTION_REQUESTS_MAX: usize = 4_096;
-/// Part of the refusal of a request that is meant for another server.
-pub(super) const OTHER_SERVER: &str = ", not server ";
-/// The refusal of a server that copies a group's rows before it starts its replica.
-pub const COPIES_ROWS: &str = "it copies the group's rows first";
 
 /// A replica as seen by its peers.
 pub trait GroupHandler: Send + Sync + 'static {
@@ -47,9 +45,10 @@ pub trait GroupHandler: Send + Sync + 'static {
         kind: PeerKind,
         body: Bytes,
         acknowledged: Option<u64>,
-    ) -> BoxFuture<'static, Result<Bytes, String>>;
+    ) -> BoxFuture<'static, Result<Bytes, Refusal>>;
     /// Copies the leader's rows. Returns the vote for the response.
-    fn install_snapshot(&self, request: InstallSnapshotRequest) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn install_snapshot(&self, request: InstallSnapshotRequest)
+    -> BoxFuture<'static, Result<Bytes, Refusal>>;
     /// Returns the rows that are currently applied.
     fn rows(&self) -> Arc<RowStore>;
 }
@@ -59,7 +58,7 @@ pub trait GroupHandler: Send + Sync + 'static {
 pub struct PeerService {
     groups: Arc<RwLock<HashMap<u64, Arc<dyn GroupHandler>>>>,
     /// Why the replicas of groups have not started yet, as far as known.
-    not_started: Arc<RwLock<HashMap<u64, String>>>,
+    not_started: Arc<RwLock<HashMap<u64, Refusal>>>,
     disk_space: DiskSpace,
     is_log_full: Arc<AtomicBool>,
     copies: CopiesOut,
@@ -102,7 +101,7 @@ impl PeerService {
     }
 
     /// Sets the refusal that peers get until the group's replica has started. `None` selects the default.
-    pub fn explain_absence(&self, group: u64, why: Option<String>) {
+    pub fn explain_absence(&self, group: u64, why: Option<Refusal>) {
         let mut not_started = self.not_started.write();
         match why {
             Some(why) => not_started.insert(group, why),
@@ -111,12 +110,12 @@ impl PeerService {
     }
 
     /// Returns the running replica of a group, or why there is none.
-    pub fn group(&self, group: u64) -> Result<Arc<dyn GroupHandler>, String> {
+    pub fn group(&self, group: u64) -> Result<Arc<dyn GroupHandler>, Refusal> {
         let groups = self.groups.read();
         groups.get(&group).cloned().ok_or_else(|| {
             let not_started = self.not_started.read();
             let why = not_started.get(&group).cloned();
-            why.unwrap_or_else(|| format!("this server has no replica of group {group}"))
+            why.unwrap_or_else(|| format!("this server has no replica of group {group}").into())
         })
     }
 
@@ -139,15 +138,18 @@ impl PeerService {
 impl Receiver {
     /// Returns the group's handler. Returns an error if the request is meant for another server, or if this
     /// server has no replica of the group.
-    fn group(&self, to: u64, group: u64) -> Result<Arc<dyn GroupHandler>, String> {
+    fn group(&self, to: u64, group: u64) -> Result<Arc<dyn GroupHandler>, Refusal> {
         self.check_own(to)?;
         self.groups.group(group)
     }
 
     /// Returns an error if a request is meant for another server. An address can be reassigned, and data
     /// stored here must not count as stored on the other server.
-    fn check_own(&self, to: u64) -> Result<(), String> {
-        if to == self.own { Ok(()) } else { Err(format!("this is server {}{OTHER_SERVER}{to}", self.own)) }
+    fn check_own(&self, to: u64) -> Result<(), Refusal> {
+        if to == self.own {
+            return Ok(());
+        }
+        Err(Refusal::new(PeerObstacle::OtherServer, format!("this is server {}, not server {to}", self.own)))
     }
 
     fn handle(&self, request: PeerMessage) -> BoxFuture<'static, PeerMessage> {
@@ -167,15 +169,16 @@ impl Receiver {
             (Ok(handler), Ok(kind)) if kind != PeerKind::Unspecified => {
                 handler.handle(kind, body, acknowledged)
             }
-            (Ok(_), _) => futures::future::ready(Err(format!("kind {kind} is not known"))).boxed(),
+            (Ok(_), _) => futures::future::ready(Err(format!("kind {kind} is not known").into())).boxed(),
             (Err(why), _) => futures::future::ready(Err(why)).boxed(),
         };
         async move {
             match handler.await {
                 Ok(body) => PeerMessage { body, ..answer },
                 // A response with an empty refusal would count as a success.
-                Err(why) => {
-                    PeerMessage { refusal: if why.is_empty() { "refused".to_owned() } else { why }, ..answer }
+                Err(Refusal { obstacle, why }) => {
+                    let refusal = if why.is_empty() { "refused".to_owned() } else { why };
+                    PeerMessage { refusal, obstacle: obstacle.into(), ..answer }
                 }
             }
         }
@@ -242,10 +245,6 @@ impl Peer for Receiver {
         let rows = self.group(request.to, request.group).map_err(refuse)?.rows();
         Ok(Response::new(Box::pin(self.groups.copies.send(&request, &rows)?)))
     }
-}
-
-pub(super) fn refuse(why: String) -> Status {
-    of_grid_error(&GridError::new(Reason::InvalidRequest, why))
 }
 
 /// Reads requests and sends responses until either side closes the connection.

@@ -136,12 +136,20 @@ async fn a_log_that_contradicts_the_fetched_rows_is_cut() {
 struct OnlyRows(Arc<RowStore>);
 
 impl GroupHandler for OnlyRows {
-    fn handle(&self, _: PeerKind, _: Bytes, _: Option<u64>) -> BoxFuture<'static, Result<Bytes, String>> {
-        futures::future::ready(Err("only rows".to_owned())).boxed()
+    fn handle(
+        &self,
+        _: PeerKind,
+        _: Bytes,
+        _: Option<u64>,
+    ) -> BoxFuture<'static, Result<Bytes, crate::peers::Refusal>> {
+        futures::future::ready(Err("only rows".into())).boxed()
     }
 
-    fn install_snapshot(&self, _: InstallSnapshotRequest) -> BoxFuture<'static, Result<Bytes, String>> {
-        futures::future::ready(Err("only rows".to_owned())).boxed()
+    fn install_snapshot(
+        &self,
+        _: InstallSnapshotRequest,
+    ) -> BoxFuture<'static, Result<Bytes, crate::peers::Refusal>> {
+        futures::future::ready(Err("only rows".into())).boxed()
     }
 
     fn rows(&self) -> Arc<RowStore> {

@@ -1,7 +1,7 @@
 //! A member whose disk is full answers heartbeats, and may lack no entry. The leader must not count on it.
 
 use super::group::{LIMIT, Server, write_to};
-use crate::{Follower, peer_handler::DISK_EXHAUSTED};
+use crate::{Follower, peers::Refusal};
 use afdg_runtime::DiskUse;
 use afdg_test_waiting::{reserved_address, until};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +96,7 @@ async fn a_voter_stays_while_the_others_need_a_full_disk_for_their_majority() {
 async fn heartbeats_do_not_hide_that_a_follower_refuses_entries() {
     let three = Three::start(&[1, 2, FULL]).await;
     three.write().await;
-    let is_reported = || three.full().problem.ends_with(DISK_EXHAUSTED);
+    let is_reported = || three.full().problem.ends_with(&Refusal::disk_exhausted().why);
     until("the leader reports the full disk", async || Ok(is_reported())).await.unwrap();
     for _ in 0..5 {
         let sent = tokio::time::Instant::now();

@@ -26,7 +26,12 @@ const REQUESTS: u64 = 5_000;
 struct Arrivals(mpsc::Sender<u64>);
 
 impl GroupHandler for Arrivals {
-    fn handle(&self, _: PeerKind, body: Bytes, _: Option<u64>) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn handle(
+        &self,
+        _: PeerKind,
+        body: Bytes,
+        _: Option<u64>,
+    ) -> BoxFuture<'static, Result<Bytes, crate::peers::Refusal>> {
         let arrivals = self.0.clone();
         async move {
             let number = body.as_ref().try_into().map(u64::from_be_bytes).map_err(|_| "not a number")?;
@@ -37,8 +42,11 @@ impl GroupHandler for Arrivals {
         .boxed()
     }
 
-    fn install_snapshot(&self, _: InstallSnapshotRequest) -> BoxFuture<'static, Result<Bytes, String>> {
-        futures::future::ready(Err("this test sends none".to_owned())).boxed()
+    fn install_snapshot(
+        &self,
+        _: InstallSnapshotRequest,
+    ) -> BoxFuture<'static, Result<Bytes, crate::peers::Refusal>> {
+        futures::future::ready(Err("this test sends none".into())).boxed()
     }
 
     fn rows(&self) -> Arc<crate::RowStore> {

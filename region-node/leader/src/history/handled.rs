@@ -119,7 +119,7 @@ impl Failure {
         match reply {
             TurnReply::Response(_) => None,
             TurnReply::Refused(error) => Some(Self::new(&error.reason, &error.message)),
-            TurnReply::Failed { reason, message } => Some(Self::new(reason.as_str(), message)),
+            TurnReply::Failed { reason, message, .. } => Some(Self::new(reason.as_str(), message)),
         }
     }
 

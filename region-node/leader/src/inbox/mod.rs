@@ -17,12 +17,13 @@ use crate::{
     message::Message,
     miscount::{Miscount, Underflow},
     now::Now,
-    quota::{Amount, Quota},
+    quota::Quota,
 };
 use afdg_region_machine::table::inbox::AcceptedSend;
 use afdg_types::{
     AgentRef, MessageId, TopicId,
     limits::{self, LimitScale},
+    shares::Amount,
 };
 use fired::Fired;
 use parked::Parked;

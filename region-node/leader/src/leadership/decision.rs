@@ -146,12 +146,12 @@ fn decide_by_reply(
     calls: Option<&CallSummary>,
 ) -> Decision {
     changes.output.reply = match changes.output.reply {
-        TurnReply::Failed { reason, message } if !is_cancelled && gets_stuck(turn, reason, calls) => {
+        TurnReply::Failed { reason, message, .. } if !is_cancelled && gets_stuck(turn, reason, calls) => {
             return Decision::Stuck { reason, error: message };
         }
         TurnReply::Refused(mut error) if may_have_changed_others(turn, calls) => {
             // The handler has passed on the grid's error for one call, whose text knows nothing of the others.
-            if Reason::from_text(&error.reason).is_some() && !error.message.ends_with(OTHERS_REMAIN) {
+            if Reason::from_text(&error.reason).is_some() && !error.metadata.contains_key(CHANGED_OTHERS) {
                 error.message += OTHERS_REMAIN;
             }
             TurnReply::Refused(error.with(CHANGED_OTHERS, true))

@@ -9,7 +9,6 @@ use crate::{
     lane::LaneKey,
     message::Message,
     outbox::NextDelivery,
-    quota::Amount,
 };
 use afdg_region_machine::{
     Op,
@@ -18,7 +17,7 @@ use afdg_region_machine::{
         schedules::{LastMessage, Progress, Schedule},
     },
 };
-use afdg_types::{AgentRef, MessageId, Missed, TypeLimit};
+use afdg_types::{AgentRef, MessageId, Missed, TypeLimit, shares::Amount};
 use std::sync::Arc;
 
 /// Schedules that are checked before other inputs are handled.

@@ -61,7 +61,7 @@ impl<R> Leadership<R> {
         let fail = FailAttempt {
             agent: agent.clone(),
             message_id: message.id,
-            failure: TurnReply::Failed { reason: error.reason, message: text },
+            failure: TurnReply::failed(error.reason, text),
             had_turn: false,
             next: Next::GiveUp { expires_at_s: self.admission.kept_until_s(self.now, message.id) },
             now_ms: self.now.wall_ms(),

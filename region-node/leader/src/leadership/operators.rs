@@ -124,7 +124,7 @@ impl<R> Leadership<R> {
         let message = format!(
             "the turn was stuck, and an administrator has ended it; the effects of its calls and actions remain: {why}"
         );
-        let reply = TurnReply::Failed { reason: Reason::TurnAbandoned, message };
+        let reply = TurnReply::failed(Reason::TurnAbandoned, message);
         let expires_at_s = self.admission.kept_until_s(self.now, turn.message_id);
         let (message_id, digest, bytes) = (turn.message_id, turn.digest, turn.request.len());
         self.load.add(agent.agent_type(), bytes);

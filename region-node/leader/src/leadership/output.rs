@@ -58,7 +58,7 @@ impl Output {
     }
 
     pub fn failed(error: GridError) -> Self {
-        Self::only(TurnReply::Failed { reason: error.reason, message: error.message })
+        Self::only(TurnReply::failed(error.reason, error.message))
     }
 
     /// Returns `true` if the handler has neither responded nor refused.

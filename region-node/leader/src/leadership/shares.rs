@@ -9,12 +9,11 @@ use crate::{
     holdings::{Holder, is_of_record},
     input::Arrival,
     load::Load,
-    quota::Amount,
 };
 use afdg_types::{
     AgentRef, GridError, MessageId, MessageKind, TypeLimit,
     access::{ANONYMOUS, AccessRules},
-    shares::open_part,
+    shares::{Amount, open_part},
     streams::split_cursor,
     topics::is_system_type,
 };

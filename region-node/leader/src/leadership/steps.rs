@@ -13,11 +13,7 @@ use afdg_agent::host::Suspension;
 use afdg_region_machine::{
     MadeCall, Op, Suspended,
     op::{CommitTurn, RecordStep, SuspendTurn},
-    table::{
-        inbox::PastRun,
-        replies::{EFFECTS_REMAIN, TurnReply},
-        steps::StepState,
-    },
+    table::{inbox::PastRun, replies::TurnReply, steps::StepState},
 };
 use afdg_types::{MessageId, Reason, steps::Resumed};
 
@@ -91,23 +87,23 @@ impl<R> Leadership<R> {
         failure: TurnReply,
         run: Option<&PastRun>,
     ) -> TurnReply {
-        let TurnReply::Failed { reason, message } = failure else { return failure };
+        let TurnReply::Failed { reason, ref message, effects_remain } = failure else { return failure };
         let why = || message.replace(CANCELLED, "the message was cancelled");
         if self.suspensions.contains(id) {
             let message = format!(
                 "the handler has not finished, and its changes before its last wait remain: {}",
                 why()
             );
-            return TurnReply::Failed { reason: Reason::TurnAbandoned, message };
+            return TurnReply::failed(Reason::TurnAbandoned, message);
         }
         let only_reads = |call: &MadeCall| {
             self.admission.program().is_read_only(call.callee.agent_type(), &call.method) == Ok(true)
         };
         let has_effects =
             run.is_some_and(|run| run.calls.is_partial || run.calls.may_have_effect(only_reads));
-        match has_effects && !message.contains(EFFECTS_REMAIN) {
-            true => TurnReply::Failed { reason, message: format!("{}; {EFFECTS_REMAIN}", why()) },
-            false => TurnReply::Failed { reason, message },
+        match has_effects && !effects_remain && reason != Reason::TurnAbandoned {
+            true => TurnReply::failed_after_effects(reason, &why()),
+            false => failure,
         }
     }
 }

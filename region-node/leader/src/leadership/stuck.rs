@@ -29,7 +29,7 @@ impl<R> Leadership<R> {
             %agent, id = %message.id, method = message.method, %reason, error = stuck.error,
             "a turn is stuck"
         );
-        let failure = TurnReply::Failed { reason: Reason::TurnStuck, message: stuck.error.clone() };
+        let failure = TurnReply::failed(Reason::TurnStuck, stuck.error.clone());
         let handled = self.describe(message, Some(turn), false);
         self.history.add_turn(agent, handled, &failure, self.now);
         self.agents.set_stuck(agent, StuckTurn::new(agent, message, &stuck));

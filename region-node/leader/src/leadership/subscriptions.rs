@@ -12,7 +12,6 @@ use crate::{
     input::Ticket,
     load::overloaded,
     offers::{Offer, OfferedRecord, OpenOffer},
-    quota::Amount,
 };
 use afdg_region_machine::{
     Op,
@@ -23,6 +22,7 @@ use afdg_types::{
     AgentRef, GridError, MessageKind, Reason, SubscriptionId,
     definitions::Definitions,
     limits,
+    shares::Amount,
     subscriptions::{DELIVERY_BYTES_TARGET, DELIVERY_RECORDS_MAX, SUBSCRIPTION_SENDS_MAX, Subscription},
 };
 use std::{collections::BTreeMap, time::Duration};

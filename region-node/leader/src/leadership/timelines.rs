@@ -148,6 +148,6 @@ fn end_of_turn(decision: &Decision, now_ms: u64) -> EventEnd {
     match reply {
         TurnReply::Response(_) => EventEnd::success(now_ms, None),
         TurnReply::Refused(error) => EventEnd::failure(now_ms, &error.reason, &error.message),
-        TurnReply::Failed { reason, message } => EventEnd::failure(now_ms, reason.as_str(), message),
+        TurnReply::Failed { reason, message, .. } => EventEnd::failure(now_ms, reason.as_str(), message),
     }
 }

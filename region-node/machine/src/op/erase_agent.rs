@@ -62,7 +62,7 @@ impl EraseAgent {
                     slot: Slot::of(agent),
                     digest: replies::digest(agent, &send.method, &send.request),
                     expires_at_s: self.expires_at_s,
-                    reply: TurnReply::Failed { reason: Reason::MessageCancelled, message },
+                    reply: TurnReply::failed(Reason::MessageCancelled, message),
                     number,
                 };
                 replies::put(rows, id, reply)?;

@@ -35,7 +35,7 @@ impl DeadLetter {
         let send = AcceptedSend {
             method: Resumed::original(&self.send.method).to_owned(),
             request: Bytes::new(),
-            last_failure: Some(TurnReply::Failed { reason: Reason::ReplyErased, message }),
+            last_failure: Some(TurnReply::failed(Reason::ReplyErased, message)),
             run: None,
             origin: Origin::EMPTY,
             ..self.send

@@ -25,8 +25,8 @@ use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Part of the text of a failure that has followed a change of other agents. Stored failures have no other details.
-pub const EFFECTS_REMAIN: &str = "the effects of its calls and actions remain";
+/// The end of the message of a failure whose effects remain. It is also the stored form of that flag, so it can't change.
+const EFFECTS_REMAIN: &str = "; the effects of its calls and actions remain";
 
 /// The text that replaces the content of a deleted agent's reply.
 const ERASED: &str = "the reply was erased when the agent was deleted";
@@ -37,22 +37,59 @@ const IDENTITY_MARK: u128 = 0xff_ffff << 40;
 
 /// The final result of a turn, which is recorded so that a repeated message gets the same reply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredReply")]
 pub enum TurnReply {
     /// The response message.
     Response(Bytes),
     /// The handler's refusal.
     Refused(AgentError),
     /// A final error of the grid itself, for example because the handler panicked or the turn was too large.
+    Failed {
+        reason: Reason,
+        message: String,
+        /// The message has changed other agents or run actions. Set by [`TurnReply::failed_after_effects`].
+        #[serde(skip_serializing)]
+        effects_remain: bool,
+    },
+}
+
+/// The encoding of a [`TurnReply`].
+#[derive(Deserialize)]
+enum StoredReply {
+    Response(Bytes),
+    Refused(AgentError),
     Failed { reason: Reason, message: String },
 }
 
+impl From<StoredReply> for TurnReply {
+    fn from(stored: StoredReply) -> Self {
+        match stored {
+            StoredReply::Response(response) => Self::Response(response),
+            StoredReply::Refused(error) => Self::Refused(error),
+            StoredReply::Failed { reason, message } => {
+                Self::Failed { reason, effects_remain: message.ends_with(EFFECTS_REMAIN), message }
+            }
+        }
+    }
+}
+
 impl TurnReply {
+    pub fn failed(reason: Reason, message: String) -> Self {
+        Self::Failed { reason, message, effects_remain: false }
+    }
+
+    /// Returns the failure of a message that has changed other agents or run actions.
+    pub fn failed_after_effects(reason: Reason, why: &str) -> Self {
+        Self::Failed { reason, message: [why, EFFECTS_REMAIN].concat(), effects_remain: true }
+    }
     /// Returns the parts of a result that are recorded.
     pub fn of(result: Result<Bytes, CallError>) -> Self {
         match result {
             Ok(response) => Self::Response(response),
             Err(CallError::Agent(error)) => Self::Refused(error),
-            Err(CallError::Grid(error)) => Self::Failed { reason: error.reason, message: error.message },
+            Err(CallError::Grid(GridError { reason, message, metadata, .. })) => {
+                Self::Failed { reason, message, effects_remain: metadata.contains_key(CHANGED_OTHERS) }
+            }
         }
     }
 
@@ -61,10 +98,12 @@ impl TurnReply {
         match self {
             Self::Response(response) => Ok(response),
             Self::Refused(error) => Err(error.into()),
-            Self::Failed { reason, message } if message.contains(EFFECTS_REMAIN) => {
+            Self::Failed { reason, message, effects_remain }
+                if effects_remain || reason == Reason::TurnAbandoned =>
+            {
                 Err(GridError::new(reason, message).with(CHANGED_OTHERS, true).into())
             }
-            Self::Failed { reason, message } => Err(GridError::new(reason, message).into()),
+            Self::Failed { reason, message, .. } => Err(GridError::new(reason, message).into()),
         }
     }
 
@@ -77,19 +116,16 @@ impl TurnReply {
     fn erased(&self) -> Self {
         match self {
             Self::Response(response) if response.is_empty() => self.clone(),
-            Self::Response(_) | Self::Failed { reason: Reason::ReplyErased, .. } => Self::Failed {
-                reason: Reason::ReplyErased,
-                message: format!("the message has taken effect, but {ERASED}"),
-            },
+            Self::Response(_) | Self::Failed { reason: Reason::ReplyErased, .. } => {
+                Self::failed(Reason::ReplyErased, format!("the message has taken effect, but {ERASED}"))
+            }
             Self::Refused(error) => {
                 let mut erased = AgentError { message: ERASED.to_owned(), ..error.clone() };
                 erased.metadata.retain(|name, _| name == FINAL_REFUSAL || name == CHANGED_OTHERS);
                 Self::Refused(erased)
             }
-            Self::Failed { reason, message } if message.contains(EFFECTS_REMAIN) => {
-                Self::Failed { reason: *reason, message: format!("{ERASED}; {EFFECTS_REMAIN}") }
-            }
-            Self::Failed { reason, .. } => Self::Failed { reason: *reason, message: ERASED.to_owned() },
+            Self::Failed { reason, effects_remain: true, .. } => Self::failed_after_effects(*reason, ERASED),
+            Self::Failed { reason, .. } => Self::failed(*reason, ERASED.to_owned()),
         }
     }
 

@@ -112,7 +112,7 @@ pub fn refused() -> TurnReply {
 }
 
 pub fn failed() -> TurnReply {
-    TurnReply::Failed { reason: Reason::TurnTooLarge, message: "too much".to_owned() }
+    TurnReply::failed(Reason::TurnTooLarge, "too much".to_owned())
 }
 
 pub fn op_is(op: Op, frozen: &str) {
@@ -407,7 +407,7 @@ const CODES: &str = "
 #[test]
 fn numbers_of_reasons_and_codes() {
     let reasons = Reason::ALL.iter().map(|reason| {
-        let reply = TurnReply::Failed { reason: *reason, message: String::new() };
+        let reply = TurnReply::failed(*reason, String::new());
         let mut region = Region::default();
         region.apply_ops(1, 1, vec![Op::CommitTurn(turn(reply, vec![]))]);
         let stored = unhex(&row(&region.rows, 0x30).1);

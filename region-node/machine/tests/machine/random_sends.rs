@@ -44,7 +44,7 @@ enum At {
 }
 
 fn failure() -> TurnReply {
-    TurnReply::Failed { reason: Reason::HandlerPanicked, message: "it panicked".to_owned() }
+    TurnReply::failed(Reason::HandlerPanicked, "it panicked".to_owned())
 }
 
 fn op(random: &mut Random, region: &Region, model: &Model) -> Op {

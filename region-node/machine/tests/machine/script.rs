@@ -222,7 +222,7 @@ fn called(turn: MessageId) -> CallsMade {
 }
 
 fn panicked() -> TurnReply {
-    TurnReply::Failed { reason: Reason::HandlerPanicked, message: "it panicked".to_owned() }
+    TurnReply::failed(Reason::HandlerPanicked, "it panicked".to_owned())
 }
 
 fn refused() -> TurnReply {
@@ -386,7 +386,7 @@ fn render_reply(reply: &TurnReply) -> String {
     match reply {
         TurnReply::Response(response) => format!("answered {}", text(response)),
         TurnReply::Refused(error) => format!("refused {error}"),
-        TurnReply::Failed { reason, message } => format!("failed {reason}: {message}"),
+        TurnReply::Failed { reason, message, .. } => format!("failed {reason}: {message}"),
     }
 }
 

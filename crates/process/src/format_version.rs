@@ -1,12 +1,11 @@
-//! The parts of a server that tests of real processes replace.
+//! The format version of a server, which tests of real processes lower.
 
 use crate::{Settings, SettingsError, environment::TEST_FORMAT_VERSION};
-use afdg_replication::Substitutes;
 use afdg_types::limits::{FORMAT_VERSION, FORMAT_VERSION_MIN};
 
-/// Reads the substitutes from the environment. The settings file can't contain any.
-pub fn substitutes(settings: &mut Settings<'_>) -> Result<Substitutes, SettingsError> {
-    let Some(text) = settings.variable(TEST_FORMAT_VERSION) else { return Ok(Substitutes::default()) };
+/// Returns the newest format version that the server may read. The settings file can't change it.
+pub fn format_version(settings: &mut Settings<'_>) -> Result<u32, SettingsError> {
+    let Some(text) = settings.variable(TEST_FORMAT_VERSION) else { return Ok(FORMAT_VERSION) };
     let Some(format_version) =
         text.parse().ok().filter(|given| (FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(given))
     else {
@@ -15,5 +14,5 @@ pub fn substitutes(settings: &mut Settings<'_>) -> Result<Substitutes, SettingsE
         )));
     };
     settings.note("format_version", text, format!("environment {TEST_FORMAT_VERSION}"));
-    Ok(Substitutes { format_version, ..Substitutes::default() })
+    Ok(format_version)
 }
