@@ -5,6 +5,7 @@
 //! database is the one with which the program was built.
 
 mod cron;
+mod earlier;
 
 use crate::schedule::ScheduleError;
 use afdg_types::{

@@ -273,7 +273,6 @@ impl Soft {
 
     /// Records the registration of a node, which has not reported its replicas yet.
     pub(crate) fn registered(&self, term: u64, node: NodeId, now: Instant) {
-        let (disk, replicas) = Default::default();
         let seen = Seen {
             at: now,
             wal_bytes: 0,
@@ -281,8 +280,8 @@ impl Soft {
             memory_bytes: 0,
             clock_ahead_ms: 0,
             accepts_older_data: false,
-            disk,
-            replicas,
+            disk: Default::default(),
+            replicas: Default::default(),
             unlisted: BTreeMap::new(),
             old_replicas: None,
             unknown_regions: BTreeMap::new(),

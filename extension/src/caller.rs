@@ -126,7 +126,6 @@ impl Caller {
 
     /// Passes on a message that the client may send, with the client's origin. Returns the response and the message's id.
     pub(crate) async fn deliver(&self, mut message: OutgoingMessage) -> Result<(Bytes, MessageId), Status> {
-        let refused = |error: GridError| of_grid_error(&error);
         let agent = message.agent.clone();
         let (span, origin) = self.start_span(agent.agent_type(), &message.method);
         message.origin = origin;

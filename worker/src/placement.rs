@@ -31,7 +31,7 @@ impl Placement {
     ) -> Option<Run> {
         if !self.runs_alone(pool, method) {
             let seat = pool.shared_seat(method.0, view).await?;
-            // The method may have become notorious during the wait.
+            // The method may have failed often during the wait.
             if !self.runs_alone(pool, method) {
                 return Some(Run::open(seat));
             }
@@ -61,7 +61,7 @@ impl Placement {
     }
 
     fn runs_alone(&mut self, pool: &Pool, method: Method<'_>) -> bool {
-        if pool.suspects.is_notorious(method) {
+        if pool.suspects.fails_often(method) {
             self.losses.suspect();
         }
         self.losses.is_alone()

@@ -49,8 +49,11 @@ struct State {
 
 impl Default for Suspects {
     fn default() -> Self {
-        let (faulty, faulty_total) = Default::default();
-        Self { permits: Arc::new(Semaphore::new(PERMITS)), faulty, faulty_total }
+        Self {
+            permits: Arc::new(Semaphore::new(PERMITS)),
+            faulty: Default::default(),
+            faulty_total: Default::default(),
+        }
     }
 }
 
@@ -60,7 +63,7 @@ impl Suspects {
     }
 
     /// Returns `true` if a new turn of the method would probably block or end a shared worker.
-    pub fn is_notorious(&self, method: Method<'_>) -> bool {
+    pub fn fails_often(&self, method: Method<'_>) -> bool {
         self.faulty_total.load(Ordering::Relaxed) >= FAULTY_MAX
             && self.faulty.lock().get(&name(method)).is_some_and(|turns| *turns >= FAULTY_MAX)
     }
@@ -148,16 +151,16 @@ mod tests {
     }
 
     #[test]
-    fn a_method_is_notorious_only_while_several_of_its_turns_are_faulty() {
+    fn a_method_fails_often_only_while_several_of_its_turns_are_faulty() {
         let all = Arc::<Suspects>::default();
         let mut turns: Vec<_> = (0..FAULTY_MAX).map(|_| all.add(LOOP)).collect();
         for turn in &turns {
-            assert!(!all.is_notorious(LOOP));
+            assert!(!all.fails_often(LOOP));
             turn.set_faulty(true);
         }
-        assert!(all.is_notorious(LOOP) && !all.is_notorious(("t.T", "Add")));
+        assert!(all.fails_often(LOOP) && !all.fails_often(("t.T", "Add")));
         turns[0].set_faulty(false);
-        assert!(!all.is_notorious(LOOP) && turns[0].has_faulty_method());
+        assert!(!all.fails_often(LOOP) && turns[0].has_faulty_method());
         turns.truncate(1);
         assert!(!turns[0].has_faulty_method());
     }

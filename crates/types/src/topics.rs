@@ -86,8 +86,15 @@ pub struct TopicLimits {
 impl Topic {
     /// Returns a topic with the default options.
     pub fn new(id: TopicId, name: String, partitions: u32, limits: TopicLimits) -> Self {
-        let (options, properties) = Default::default();
-        Self { id, name, partitions, limits, options, added_partitions: 0, properties }
+        Self {
+            id,
+            name,
+            partitions,
+            limits,
+            options: Default::default(),
+            added_partitions: 0,
+            properties: Default::default(),
+        }
     }
 
     /// Returns the limits that apply. A topic that is only compacted ignores its retention.

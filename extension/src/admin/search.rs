@@ -157,7 +157,7 @@ impl Page {
                     break;
                 }
                 let Some(answer) = answers.next().await else { break };
-                if !self.add(&start, answer?, routes) {
+                if !self.add(&start, answer?) {
                     return Ok(());
                 }
             }
@@ -188,7 +188,7 @@ impl Page {
     }
 
     /// Adds the answer for the range at `start` if it fits. Returns `true` if the page can continue with the next range.
-    fn add(&mut self, start: &Position, answer: internal::SearchAgentsResponse, routes: &Routes) -> bool {
+    fn add(&mut self, start: &Position, answer: internal::SearchAgentsResponse) -> bool {
         if answer.agents.len() > self.room() as usize {
             return false;
         }

@@ -79,8 +79,16 @@ pub(crate) struct Admission {
 
 impl Admission {
     pub fn new(region: RegionId, node: NodeId, program: Arc<Program>, forgotten_until_ms: u64) -> Self {
-        let (cluster, scale, condition) = Default::default();
-        Self { region, node, program, cluster, scale, condition, retained_ms: None, forgotten_until_ms }
+        Self {
+            region,
+            node,
+            program,
+            cluster: Default::default(),
+            scale: Default::default(),
+            condition: Default::default(),
+            retained_ms: None,
+            forgotten_until_ms,
+        }
     }
 
     pub fn program(&self) -> &Arc<Program> {

@@ -19,8 +19,8 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, MessageIdKind, Origin, Probe,
-    Sending, Slot, TraceContext, TypeLimits,
+    AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, Slot,
+    TraceContext, TypeLimits,
     access::AccessRules,
     apps::Apps,
     definitions::Definitions,
@@ -231,14 +231,9 @@ pub struct Arrival<R> {
 }
 
 impl<R> Arrival<R> {
-    /// Returns `true` if this is the request with the digest `known`. Format version 0 has recorded the digests of
-    /// requests as they were encoded, not of their canonical form.
+    /// Returns `true` if this is the request with the digest `known`.
     pub(crate) fn repeats(&self, known: u128) -> bool {
-        known == self.digest
-            // Only one of two attempts has an identity if the cluster was upgraded between them.
-            || self.message_id.kind() == MessageIdKind::Router
-                && replies::has_identity(known) != replies::has_identity(self.digest)
-            || known == replies::digest(&self.agent, &self.method, &self.request)
+        known == self.digest || crate::earlier::is_digest_of(known, self)
     }
 }
 

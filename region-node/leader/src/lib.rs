@@ -37,6 +37,7 @@ mod agents;
 mod callers;
 mod cleanups;
 mod compactions;
+mod earlier;
 mod effect;
 mod entries;
 mod history;

@@ -149,17 +149,16 @@ impl Drop for Load {
 
 impl Load {
     pub fn new(node: NodeLoad, now: Now) -> Self {
-        let (types, limits, scale, underflow) = Default::default();
         Self {
             messages: 0,
             bytes: 0,
             refused: 0,
-            types,
-            limits,
-            scale,
+            types: Default::default(),
+            limits: Default::default(),
+            scale: Default::default(),
             node,
             adjusted: now.elapsed(),
-            underflow,
+            underflow: Default::default(),
         }
     }
 

@@ -285,6 +285,7 @@ impl SendState {
             Some(TurnReply::Failed {
                 reason: Reason::SendExpired | Reason::MessageCancelled | Reason::TurnAbandoned,
                 message,
+                ..
             }) => message.split_once(LAST_ATTEMPT).map(|(_, last)| last.to_owned()),
             Some(TurnReply::Failed { reason, message, .. }) => Some(format!("{reason}: {message}")),
             Some(TurnReply::Response(_)) | None => None,

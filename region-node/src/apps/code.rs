@@ -1,6 +1,6 @@
 //! The agent types that this node serves at one moment, and the code that runs them.
 
-use super::slot::{Loaded, Role, Slot};
+use super::hosted_release::{HostedRelease, Loaded, Role};
 use crate::server::declared::Declared;
 use afdg_region_leader::Program;
 use afdg_types::{
@@ -21,9 +21,9 @@ pub struct Code {
     pub program: Arc<Program>,
     pub declared: Arc<Declared>,
     /// The kept and the staged releases, by id.
-    slots: BTreeMap<u64, Arc<Slot>>,
+    releases: BTreeMap<u64, Arc<HostedRelease>>,
     /// The kept releases, by type and number.
-    kept: BTreeMap<String, BTreeMap<u32, Arc<Slot>>>,
+    kept: BTreeMap<String, BTreeMap<u32, Arc<HostedRelease>>>,
 }
 
 /// Where a version of a type runs.
@@ -40,56 +40,59 @@ impl Code {
         own: &Program,
         apps: Arc<Apps>,
         declared: Arc<Declared>,
-        slots: BTreeMap<u64, Arc<Slot>>,
+        releases: BTreeMap<u64, Arc<HostedRelease>>,
     ) -> Self {
         let mut kept: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-        let is_kept = |slot: &&Arc<Slot>| {
-            let of_app = apps.by_name.get(&slot.release.app);
-            of_app.is_some_and(|app| app.releases.contains_key(&slot.release.number))
+        let is_kept = |hosted: &&Arc<HostedRelease>| {
+            let of_app = apps.by_name.get(&hosted.release.app);
+            of_app.is_some_and(|app| app.releases.contains_key(&hosted.release.number))
                 || planted(Bug::StagedReleaseRuns)
         };
-        for slot in slots.values().filter(is_kept) {
-            for name in &slot.release.types {
-                kept.entry(name.clone()).or_default().insert(slot.release.number, Arc::clone(slot));
+        for hosted in releases.values().filter(is_kept) {
+            for name in &hosted.release.types {
+                kept.entry(name.clone()).or_default().insert(hosted.release.number, Arc::clone(hosted));
             }
         }
-        Self { program: Arc::new(own.with_apps(&apps)), apps, declared, slots, kept }
+        Self { program: Arc::new(own.with_apps(&apps)), apps, declared, releases, kept }
     }
 
-    pub fn slots(&self) -> &BTreeMap<u64, Arc<Slot>> {
-        &self.slots
+    pub fn releases(&self) -> &BTreeMap<u64, Arc<HostedRelease>> {
+        &self.releases
     }
 
     pub fn runner(&self, agent_type: &str, version: Option<u32>) -> Runner {
         let Some(version) = version.filter(|version| self.program.needs_release(agent_type, *version)) else {
             return Runner::Own;
         };
-        let other = || self.kept.get(agent_type)?.values().find_map(|slot| slot.lease());
-        let lease = self.slot_of(agent_type, version).and_then(|slot| slot.lease());
+        let other = || self.kept.get(agent_type)?.values().find_map(|hosted| hosted.lease());
+        let lease = self.release_of(agent_type, version).and_then(|hosted| hosted.lease());
         let lease = lease.or_else(|| planted(Bug::OtherReleaseRuns).then(other).flatten());
         lease.map_or(Runner::Missing, Runner::Release)
     }
 
     /// Returns the apps whose current release does not run.
     pub fn lacking_apps(&self) -> Vec<String> {
-        self.current().filter(|slot| !slot.is_running()).map(|slot| slot.release.app.clone()).collect()
+        self.current()
+            .filter(|hosted| !hosted.is_running())
+            .map(|hosted| hosted.release.app.clone())
+            .collect()
     }
 
     /// Returns `true` while the first attempt to start a current release is in progress.
     pub fn is_starting(&self) -> bool {
-        self.current().any(|slot| slot.is_starting())
+        self.current().any(|hosted| hosted.is_starting())
     }
 
     /// Describes the releases that messages need, and that can't run.
     pub fn problems(&self) -> Vec<String> {
-        self.slots.values().filter_map(|slot| slot.problem()).collect()
+        self.releases.values().filter_map(|hosted| hosted.problem()).collect()
     }
 
-    fn current(&self) -> impl Iterator<Item = &Arc<Slot>> {
-        self.slots.values().filter(|slot| slot.role() == Role::Current)
+    fn current(&self) -> impl Iterator<Item = &Arc<HostedRelease>> {
+        self.releases.values().filter(|hosted| hosted.role() == Role::Current)
     }
 
-    fn slot_of(&self, agent_type: &str, version: u32) -> Option<&Arc<Slot>> {
+    fn release_of(&self, agent_type: &str, version: u32) -> Option<&Arc<HostedRelease>> {
         self.kept.get(agent_type)?.get(&version)
     }
 }
@@ -100,15 +103,15 @@ pub async fn await_release(
     (agent_type, version): (&str, Option<u32>),
     outwaits_failure: bool,
 ) -> Result<Arc<Loaded>, GridError> {
-    let (version, mut slot) = (version.unwrap_or(0), None);
+    let (version, mut hosted) = (version.unwrap_or(0), None);
     let waiting = async {
         let code =
-            Arc::clone(&*codes.wait_for(|code| code.slot_of(agent_type, version).is_some()).await.ok()?);
-        slot.insert(Arc::clone(code.slot_of(agent_type, version)?)).await_lease(outwaits_failure).await
+            Arc::clone(&*codes.wait_for(|code| code.release_of(agent_type, version).is_some()).await.ok()?);
+        hosted.insert(Arc::clone(code.release_of(agent_type, version)?)).await_lease(outwaits_failure).await
     };
     let lease = timeout(PATIENCE, waiting).await.ok().flatten();
-    lease.ok_or_else(|| match slot {
-        Some(slot) => slot.unavailable(),
+    lease.ok_or_else(|| match hosted {
+        Some(hosted) => hosted.unavailable(),
         None => {
             GridError::new(Reason::NotReady, format!("this node knows no release {version} of {agent_type}"))
         }

@@ -3,9 +3,9 @@
 use super::{
     LayerReader,
     code::Code,
+    hosted_release::{HostedRelease, Role},
     life::Shared,
     peers::Sources,
-    slot::{Role, Slot},
 };
 use crate::region::{NodeContext, regions::Regions};
 use afdg_catalog_client::Routes;
@@ -31,7 +31,7 @@ struct Follower {
     file: PathBuf,
     shared: Arc<Shared>,
     /// The releases whose tasks run, including retired ones. The cache has to keep them.
-    alive: Arc<Mutex<Vec<Arc<Slot>>>>,
+    alive: Arc<Mutex<Vec<Arc<HostedRelease>>>>,
     has_ended: Arc<Notify>,
 }
 
@@ -87,39 +87,40 @@ impl Follower {
     }
 
     fn publish(&self, apps: Arc<Apps>, routes: &Routes) {
-        let (hosted, mut slots) = (&self.here.hosted, BTreeMap::new());
-        let before = hosted.code();
+        let mut releases = BTreeMap::new();
+        let before = self.here.hosted.code();
         for (name, app) in &apps.by_name {
             // The current release first, so that it is fetched first.
             for release in app.current_release().into_iter().chain(app.all_releases()) {
-                let known = before.slots().get(&release.id);
+                let known = before.releases().get(&release.id);
                 let Some(role) = role_of(release, app, before.apps.by_name.get(name), known) else {
                     continue;
                 };
-                let slot = slots.entry(release.id).or_insert_with(|| match known {
+                let hosted = releases.entry(release.id).or_insert_with(|| match known {
                     Some(known) => Arc::clone(known),
-                    None => self.spawn(Slot::new(release.clone(), role)),
+                    None => self.spawn(HostedRelease::new(release.clone(), role)),
                 });
-                slot.set_role(role);
+                hosted.set_role(role);
             }
         }
-        let gone = before.slots().iter().filter(|(id, _)| !slots.contains_key(id));
-        gone.for_each(|(_, slot)| slot.set_role(Role::Retired));
-        let declared = hosted.own_declared.with_deployed(routes, &before.declared);
-        hosted.set_code(Code::new(&hosted.program, apps, Arc::new(declared), slots));
+        let gone = before.releases().iter().filter(|(id, _)| !releases.contains_key(id));
+        gone.for_each(|(_, hosted)| hosted.set_role(Role::Retired));
+        let declared = self.here.hosted.own_declared.with_deployed(routes, &before.declared);
+        self.here.hosted.set_code(Code::new(&self.here.hosted.program, apps, Arc::new(declared), releases));
     }
 
-    fn spawn(&self, slot: Slot) -> Arc<Slot> {
-        let (slot, shared, stopping) = (Arc::new(slot), Arc::clone(&self.shared), self.here.tasks.draining());
+    fn spawn(&self, hosted: HostedRelease) -> Arc<HostedRelease> {
+        let (hosted, shared, stopping) =
+            (Arc::new(hosted), Arc::clone(&self.shared), self.here.tasks.draining());
         let (own, alive, has_ended) =
-            (Arc::clone(&slot), Arc::clone(&self.alive), Arc::clone(&self.has_ended));
-        alive.lock().push(Arc::clone(&slot));
+            (Arc::clone(&hosted), Arc::clone(&self.alive), Arc::clone(&self.has_ended));
+        alive.lock().push(Arc::clone(&hosted));
         self.here.tasks.spawn_until_done("run a release", OnEnd::Finish, async move {
             shared.live(&own, &stopping).await;
             alive.lock().retain(|other| !Arc::ptr_eq(other, &own));
             has_ended.notify_one();
         });
-        slot
+        hosted
     }
 
     /// Gives the stuck turns of an app another attempt after an activation or a retirement, as a new leader would after a restart.
@@ -158,8 +159,8 @@ impl Follower {
     }
 
     async fn clean_cache(&self) {
-        let ids_of = |slot: &Arc<Slot>| {
-            let Release { id, layers, .. } = &slot.release;
+        let ids_of = |hosted: &Arc<HostedRelease>| {
+            let Release { id, layers, .. } = &hosted.release;
             Vec::from_iter(layers.iter().map(|layer| layer.id).chain([*id]))
         };
         let used: BTreeSet<u64> = self.alive.lock().iter().flat_map(ids_of).collect();
@@ -181,12 +182,17 @@ impl Follower {
     }
 }
 
-/// Returns `None` for a release whose layers are still being uploaded. `known` is the release's slot with the app `before`.
-fn role_of(release: &Release, app: &App, before: Option<&App>, known: Option<&Arc<Slot>>) -> Option<Role> {
+/// Returns `None` for a release whose layers are still being uploaded. `known` is the release as hosted with the app `before`.
+fn role_of(
+    release: &Release,
+    app: &App,
+    before: Option<&App>,
+    known: Option<&Arc<HostedRelease>>,
+) -> Option<Role> {
     let open = app.deployment.as_ref().filter(|open| open.release.id == release.id);
     let was_current = before.is_some_and(|before| before.current == Some(release.number));
     let stays_previous = before.is_some_and(|before| before.activation == app.activation)
-        && known.is_some_and(|slot| slot.role() == Role::Previous);
+        && known.is_some_and(|hosted| hosted.role() == Role::Previous);
     match open {
         _ if app.current == Some(release.number) => Some(Role::Current),
         Some(open) if open.is_staged => Some(Role::Staged(open.id)),

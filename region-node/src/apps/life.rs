@@ -2,7 +2,7 @@
 
 use super::{
     LayerReader, LoadError, ReleaseLoader, Staffing,
-    slot::{Loaded, Role, Slot, State},
+    hosted_release::{HostedRelease, Loaded, Role, State},
 };
 use afdg_runtime::handler_log::{HandlerLog, ReleaseLog, ReleaseName};
 use afdg_types::Backoff;
@@ -54,8 +54,15 @@ enum End {
 
 impl Shared {
     pub fn new(loader: Arc<dyn ReleaseLoader>, layers: LayerReader, log: HandlerLog) -> Self {
-        let (older_fetches, older_starts, inactive, is_short_of_memory) = Default::default();
-        Self { loader, layers, log, older_fetches, older_starts, inactive, is_short_of_memory }
+        Self {
+            loader,
+            layers,
+            log,
+            older_fetches: Default::default(),
+            older_starts: Default::default(),
+            inactive: Default::default(),
+            is_short_of_memory: Default::default(),
+        }
     }
 
     pub fn loader(&self) -> &dyn ReleaseLoader {
@@ -63,33 +70,33 @@ impl Shared {
     }
 
     /// Returns once the release is retired or `stopping` is cancelled, and its workers have ended.
-    pub async fn live(&self, slot: &Slot, stopping: &CancellationToken) {
-        let (mut roles, mut failures) = (slot.watch_role(), 0);
+    pub async fn live(&self, hosted: &HostedRelease, stopping: &CancellationToken) {
+        let (mut roles, mut failures) = (hosted.watch_role(), 0);
         loop {
             let role = *roles.borrow_and_update();
             let loaded = tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
-                () = await_retirement(slot) => return,
-                loaded = self.load(slot) => loaded,
+                () = await_retirement(hosted) => return,
+                loaded = self.load(hosted) => loaded,
             };
             let (why, role) = match loaded {
-                Ok(loaded) => match self.serve(slot, loaded, stopping).await {
+                Ok(loaded) => match self.serve(hosted, loaded, stopping).await {
                     End::Retired => return,
                     End::Idle => continue,
                     End::Failed(why) => (why, *roles.borrow_and_update()),
                 },
                 Err(why) => (why, role),
             };
-            if slot.report().problem != why {
+            if hosted.report().problem != why {
                 tracing::warn!(
-                    app = slot.release.app,
-                    release = slot.release.number,
+                    app = hosted.release.app,
+                    release = hosted.release.number,
                     why,
                     "a release can't run"
                 );
             }
-            slot.set_state(State::Failed(why, role));
+            hosted.set_state(State::Failed(why, role));
             failures += 1;
             // A deployment gets one attempt.
             let pause = (!matches!(role, Role::Staged(_))).then(|| sleep(FAILURE_BACKOFF.pause(failures)));
@@ -103,20 +110,20 @@ impl Shared {
     }
 
     /// Stores the release, and starts it once it is needed.
-    async fn load(&self, slot: &Slot) -> Result<Arc<Loaded>, String> {
-        self.store(slot).await?;
-        slot.set_progress(State::Stored);
-        slot.await_need().await;
-        slot.set_progress(State::Loading(String::new()));
-        let _in_line = unless_active(slot, async {
+    async fn load(&self, hosted: &HostedRelease) -> Result<Arc<Loaded>, String> {
+        self.store(hosted).await?;
+        hosted.set_progress(State::Stored);
+        hosted.await_need().await;
+        hosted.set_progress(State::Loading(String::new()));
+        let _in_line = unless_active(hosted, async {
             let in_line = self.older_starts.lock().await;
-            self.await_room(slot).await;
+            self.await_room(hosted).await;
             in_line
         })
         .await;
-        let name = ReleaseName { app: slot.release.app.as_str().into(), number: slot.release.number };
+        let name = ReleaseName { app: hosted.release.app.as_str().into(), number: hosted.release.number };
         let log = ReleaseLog::new(&self.log, name.clone());
-        let host = self.loader.start(&slot.release, staffing_of(slot.role()), log).await?;
+        let host = self.loader.start(&hosted.release, staffing_of(hosted.role()), log).await?;
         let marks = crate::executor::marks::Marks::of(&host.types());
         Ok(Arc::new(Loaded {
             host,
@@ -127,13 +134,13 @@ impl Shared {
         }))
     }
 
-    async fn store(&self, slot: &Slot) -> Result<(), String> {
+    async fn store(&self, hosted: &HostedRelease) -> Result<(), String> {
         for attempts in 1.. {
-            let in_line = unless_active(slot, self.older_fetches.lock()).await;
-            match self.loader.store(&slot.release, &self.layers).await {
+            let in_line = unless_active(hosted, self.older_fetches.lock()).await;
+            match self.loader.store(&hosted.release, &self.layers).await {
                 Ok(()) => break,
                 Err(LoadError::Failed(why)) => return Err(why),
-                Err(LoadError::Unavailable(why)) => slot.set_state(State::Loading(why)),
+                Err(LoadError::Unavailable(why)) => hosted.set_state(State::Loading(why)),
             }
             drop(in_line);
             sleep(FETCH_BACKOFF.pause(attempts)).await;
@@ -142,8 +149,8 @@ impl Shared {
     }
 
     /// Waits until a worker fits. The budget has room for one older release, so the first one never waits.
-    async fn await_room(&self, slot: &Slot) {
-        while self.inactive.load(Relaxed) > 0 && !self.loader.has_room_for(&slot.release) {
+    async fn await_room(&self, hosted: &HostedRelease) {
+        while self.inactive.load(Relaxed) > 0 && !self.loader.has_room_for(&hosted.release) {
             // The release that stops resets this.
             self.is_short_of_memory.store(true, Relaxed);
             sleep(TICK).await;
@@ -151,18 +158,18 @@ impl Shared {
     }
 
     /// Offers the workers to turns, until they have to end.
-    async fn serve(&self, slot: &Slot, loaded: Arc<Loaded>, stopping: &CancellationToken) -> End {
-        slot.set_state(State::Running(Arc::clone(&loaded)));
+    async fn serve(&self, hosted: &HostedRelease, loaded: Arc<Loaded>, stopping: &CancellationToken) -> End {
+        hosted.set_state(State::Running(Arc::clone(&loaded)));
         let mut is_counted = false;
         let end = tokio::select! {
             biased;
             () = stopping.cancelled() => End::Retired,
             why = loaded.host.failed() => End::Failed(why),
-            end = self.follow_role(slot, &loaded, &mut is_counted) => end,
+            end = self.follow_role(hosted, &loaded, &mut is_counted) => end,
         };
         match &end {
-            End::Failed(why) => slot.set_state(State::Loading(why.clone())),
-            End::Idle | End::Retired => slot.set_state(State::Stored),
+            End::Failed(why) => hosted.set_state(State::Loading(why.clone())),
+            End::Idle | End::Retired => hosted.set_state(State::Stored),
         }
         // Turns of a node that stops must not begin again.
         if !stopping.is_cancelled() {
@@ -175,8 +182,8 @@ impl Shared {
 
     /// Adjusts the number of workers, and returns when they are not needed. `is_counted` tells whether the release counts among
     /// the inactive ones.
-    async fn follow_role(&self, slot: &Slot, loaded: &Loaded, is_counted: &mut bool) -> End {
-        let mut roles = slot.watch_role();
+    async fn follow_role(&self, hosted: &HostedRelease, loaded: &Loaded, is_counted: &mut bool) -> End {
+        let mut roles = hosted.watch_role();
         loop {
             let (role, since) = (*roles.borrow_and_update(), Instant::now());
             if std::mem::replace(is_counted, !role.is_active()) != *is_counted {
@@ -187,13 +194,13 @@ impl Shared {
             tokio::select! {
                 biased;
                 _ = roles.changed() => {}
-                end = self.await_end(slot, loaded, role, since), if !role.is_active() => return end,
+                end = self.await_end(hosted, loaded, role, since), if !role.is_active() => return end,
             }
         }
     }
 
     /// Waits until the workers of an inactive release may end.
-    async fn await_end(&self, slot: &Slot, loaded: &Loaded, role: Role, since: Instant) -> End {
+    async fn await_end(&self, hosted: &HostedRelease, loaded: &Loaded, role: Role, since: Instant) -> End {
         let mut last_used = since;
         loop {
             sleep(TICK).await;
@@ -201,7 +208,7 @@ impl Shared {
             if !is_warm {
                 loaded.host.set_staffing(Staffing::One);
             }
-            if role == Role::Retired && (slot.take_if_idle() || since.elapsed() >= RETIRED_STAYS) {
+            if role == Role::Retired && (hosted.take_if_idle() || since.elapsed() >= RETIRED_STAYS) {
                 return End::Retired;
             }
             if loaded.was_used.swap(false, Relaxed) {
@@ -209,8 +216,8 @@ impl Shared {
                 continue;
             }
             let is_in_the_way = self.is_short_of_memory.load(Relaxed)
-                || (is_warm && !self.loader.has_room_for(&slot.release));
-            if (is_in_the_way || (!is_warm && last_used.elapsed() >= IDLE_TIMEOUT)) && slot.take_if_idle() {
+                || (is_warm && !self.loader.has_room_for(&hosted.release));
+            if (is_in_the_way || (!is_warm && last_used.elapsed() >= IDLE_TIMEOUT)) && hosted.take_if_idle() {
                 self.is_short_of_memory.store(false, Relaxed);
                 return End::Idle;
             }
@@ -226,13 +233,13 @@ fn staffing_of(role: Role) -> Staffing {
     }
 }
 
-async fn await_retirement(slot: &Slot) {
-    let _ = slot.watch_role().wait_for(|role| *role == Role::Retired).await;
+async fn await_retirement(hosted: &HostedRelease) {
+    let _ = hosted.watch_role().wait_for(|role| *role == Role::Retired).await;
 }
 
 /// Waits for `line`, unless the release is or becomes active.
-async fn unless_active<T>(slot: &Slot, line: impl Future<Output = T>) -> Option<T> {
-    let mut roles = slot.watch_role();
+async fn unless_active<T>(hosted: &HostedRelease, line: impl Future<Output = T>) -> Option<T> {
+    let mut roles = hosted.watch_role();
     tokio::select! {
         biased;
         _ = async { roles.wait_for(|role| role.is_active()).await.map(drop) } => None,

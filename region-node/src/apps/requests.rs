@@ -2,7 +2,7 @@
 
 use super::{
     code::Code,
-    slot::{Loaded, Role},
+    hosted_release::{Loaded, Role},
 };
 use crate::{
     executor::hosted::type_info, region::NodeContext, server::declared::topic_to_wire, type_check::release,
@@ -50,19 +50,19 @@ pub async fn releases(
     request: GetReleasesRequest,
 ) -> Result<GetReleasesResponse, GridError> {
     let code = await_revision(here, request.revision).await?;
-    if let Some(slot) = code.slots().get(&request.awaited) {
+    if let Some(hosted) = code.releases().get(&request.awaited) {
         let settled = async {
-            slot.await_loaded().await;
-            if slot.role() == Role::Current {
+            hosted.await_loaded().await;
+            if hosted.role() == Role::Current {
                 let mut routes = here.routes.clone();
                 let _ =
-                    routes.wait_for(|routes| code.declared.is_fulfilled(&slot.release.types, routes)).await;
+                    routes.wait_for(|routes| code.declared.is_fulfilled(&hosted.release.types, routes)).await;
             }
         };
         let _ = timeout(WAIT_MAX, settled).await;
     }
-    let of_app = code.slots().iter().filter(|(_, slot)| slot.release.app == request.app);
-    Ok(GetReleasesResponse { releases: of_app.map(|(id, slot)| (*id, slot.report())).collect() })
+    let of_app = code.releases().iter().filter(|(_, hosted)| hosted.release.app == request.app);
+    Ok(GetReleasesResponse { releases: of_app.map(|(id, hosted)| (*id, hosted.report())).collect() })
 }
 
 pub async fn check(
@@ -104,8 +104,8 @@ pub async fn await_revision(here: &NodeContext, revision: u64) -> Result<Arc<Cod
 }
 
 async fn lease(code: &Code, release: Option<&Release>) -> Result<Arc<Loaded>, GridError> {
-    let slot = release.and_then(|release| code.slots().get(&release.id)).ok_or_else(changed)?;
-    timeout(START_TIMEOUT, slot.await_lease(false)).await.ok().flatten().ok_or_else(|| slot.unavailable())
+    let hosted = release.and_then(|release| code.releases().get(&release.id)).ok_or_else(changed)?;
+    timeout(START_TIMEOUT, hosted.await_lease(false)).await.ok().flatten().ok_or_else(|| hosted.unavailable())
 }
 
 fn changed() -> GridError {

@@ -9,7 +9,7 @@ use crate::{
     apps::{
         ReleaseLoader,
         code::{Code, Runner, await_release},
-        slot::Loaded,
+        hosted_release::Loaded,
     },
     executor::threads::HandlerThreads,
     server::declared::Declared,

@@ -2,7 +2,7 @@
 
 use super::{NodeContext, ReplyTo};
 use crate::{
-    apps::{code::Runner, slot::Loaded},
+    apps::{code::Runner, hosted_release::Loaded},
     executor::{
         self,
         calls::{Caller, Calls},

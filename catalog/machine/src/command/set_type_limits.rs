@@ -65,11 +65,10 @@ mod tests {
     #[test]
     fn even_resetting_the_history_limit_needs_servers_that_know_it() {
         let command = |limit| {
-            let (actor, reason, agent_type) = Default::default();
             Command::SetTypeLimits(SetTypeLimits {
-                actor,
-                reason,
-                agent_type,
+                actor: Default::default(),
+                reason: Default::default(),
+                agent_type: Default::default(),
                 limits: [(limit, None)].into(),
                 at_ms: 0,
             })

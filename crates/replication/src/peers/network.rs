@@ -335,30 +335,30 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         };
         let sent = self.acknowledged.before(self.target, vote.leader_id.term, None);
         tokio::select! {
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            result = self.links.install_snapshot(request) => {
-                match &result {
-                    Ok(body) if body.is_empty() => self.problems.note_copied_part(),
-                    Ok(_) => self.problems.note_complete_copy(),
-                    // The follower fetches the rows by itself, and refuses with another reason if that fails.
-                    Err(error) if error.obstacle() == PeerObstacle::CopiesRows => self.problems.note_fetch(),
-                    Err(error) => {
-                        self.problems.note_failed_copy(self.group, self.target, error.to_string());
+                    closed = cancel => Err(StreamingError::Closed(closed)),
+                    result = self.links.install_snapshot(request) => {
+                        match &result {
+                            Ok(body) if body.is_empty() => self.problems.note_copied_part(),
+                            Ok(_) => self.problems.note_complete_copy(),
+                            // The follower fetches the rows by itself, and refuses with another reason if that fails.
+                            Err(error) if error.obstacle() == PeerObstacle::CopiesRows => self.problems.note_fetch(),
+                            Err(error) => {
+                                self.problems.note_failed_copy(self.group, self.target, error.to_string());
+                            }
+                        }
+                        let body = result.map_err(|error| unreachable(&error))?;
+                        if body.is_empty() {
+                            // openraft calls this function again, with its current position. The log still contains the entries
+                            // that follow it.
+                            return Err(unreachable(&"the follower lacks only the latest changes"));
+                        }
+                        let answered = codec::decode_vote(&body).map_err(|error| unreachable(&error))?;
+                        // Does not count as an acknowledgement of the snapshot's last entry: a peer that already has this entry
+                        // ignores the snapshot and responds immediately, although the entry may not be on its disk yet.
+                        self.acknowledged.note(self.target, sent, None).map_err(Unreachable::from_string)?;
+        Ok(SnapshotResponse::new(answered))
                     }
                 }
-                let body = result.map_err(|error| unreachable(&error))?;
-                if body.is_empty() {
-                    // openraft calls this function again, with its current position. The log still contains the entries
-                    // that follow it.
-                    return Err(unreachable(&"the follower lacks only the latest changes"));
-                }
-                let answered = codec::decode_vote(&body).map_err(|error| unreachable(&error))?;
-                // Does not count as an acknowledgement of the snapshot's last entry: a peer that already has this entry
-                // ignores the snapshot and responds immediately, although the entry may not be on its disk yet.
-                self.acknowledged.note(self.target, sent, None).map_err(StreamingError::Unreachable)?;
-                Ok(SnapshotResponse::new(answered))
-            }
-        }
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -12,10 +12,9 @@ use afdg_proto::{
         peer_server::{Peer, PeerServer},
     },
     peer_auth::{PeerToken, PeersOnly},
-    status::of_grid_error,
 };
 use afdg_runtime::{Refusals, in_order, next_of};
-use afdg_types::{GridError, Reason, Role, limits::FRAME_BYTES_MAX};
+use afdg_types::{Role, limits::FRAME_BYTES_MAX};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::RwLock;

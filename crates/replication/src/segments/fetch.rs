@@ -219,8 +219,14 @@ pub(super) struct Source {
 
 impl Source {
     pub fn new(receiving: &Receiving, group: u64, server: u64) -> Self {
-        let (client, replacing) = Default::default();
-        Self { receiving: receiving.clone(), group, server, is_paced: true, client, replacing }
+        Self {
+            receiving: receiving.clone(),
+            group,
+            server,
+            is_paced: true,
+            client: Default::default(),
+            replacing: Default::default(),
+        }
     }
 
     /// Overwrites a file with the peer's. Verifies all bytes first, because the peer's file may be damaged too.

@@ -1,6 +1,6 @@
 //! Stages, checks, activates and confirms a deployment. Each request takes the steps that are due, and can be repeated.
 
-use super::{Work, nodes::States};
+use super::{AppRequest, nodes::States};
 use crate::admin::region_questions::region_deadline;
 use afdg_proto::pb::{
     admin::{
@@ -24,7 +24,7 @@ const SPARED_RELEASES: usize = 3;
 /// The actor in the audit record of a retirement that nobody has asked for.
 const OWN_ACTOR: &str = "afdg";
 
-impl Work<'_> {
+impl AppRequest<'_> {
     pub(super) async fn advance(
         &self,
         request: &AdvanceDeploymentRequest,
@@ -44,19 +44,17 @@ impl Work<'_> {
         let states = self.states(apps.revision, open.release.id).await;
         let mut response =
             AdvanceDeploymentResponse { nodes: states.of(open.release.id), ..Default::default() };
-        let has = |state| response.nodes.iter().any(|node| node.state() == state);
-        let is_awaited = is_loading(&response.nodes, request.force && has(State::Running));
-        let phase = if has(State::Failed) && !(request.force && (is_awaited || has(State::Running))) {
-            Phase::Failed
-        } else if is_awaited || !has(State::Running) {
-            Phase::Staging
-        } else {
-            let mut checked = self.check_staged(app, open, apps.revision, &states).await?;
-            response.findings = std::mem::take(&mut checked.findings);
-            match response.findings.iter().all(|found| found.errors.is_empty()) || request.force {
-                false => Phase::Failed,
-                true if request.dry_run => Phase::Checked,
-                true => self.activate(open, checked).await.map(|()| Phase::Confirming)?,
+        let phase = match staging_of(&response.nodes, request.force) {
+            Staging::Failed => Phase::Failed,
+            Staging::Pending => Phase::Staging,
+            Staging::Running => {
+                let mut checked = self.check_staged(app, open, apps.revision, &states).await?;
+                response.findings = std::mem::take(&mut checked.findings);
+                match response.findings.iter().all(|found| found.errors.is_empty()) || request.force {
+                    false => Phase::Failed,
+                    true if request.dry_run => Phase::Checked,
+                    true => self.activate(open, checked).await.map(|()| Phase::Confirming)?,
+                }
             }
         };
         if matches!(phase, Phase::Failed | Phase::Checked) {
@@ -134,6 +132,26 @@ impl Work<'_> {
             response.set_phase(Phase::Done);
         }
         Ok(response)
+    }
+}
+
+/// How far the nodes have come with starting a release.
+enum Staging {
+    Failed,
+    Pending,
+    Running,
+}
+
+/// With `force`, one node that runs the release is enough, and the failures of others don't count.
+fn staging_of(nodes: &[ReleaseOnNode], force: bool) -> Staging {
+    let has = |state| nodes.iter().any(|node| node.state() == state);
+    let runs = has(State::Running);
+    let is_awaited = is_loading(nodes, force && runs);
+    match (has(State::Failed), is_awaited, runs) {
+        (true, _, _) if !force => Staging::Failed,
+        (true, false, false) => Staging::Failed,
+        (_, true, _) | (_, _, false) => Staging::Pending,
+        (_, false, true) => Staging::Running,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Lists, describes and retires the kept releases.
 
-use super::{Work, invalid};
+use super::{AppRequest, invalid};
 use crate::admin::region_questions::region_deadline;
 use afdg_proto::pb::{
     admin::{
@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 /// Timeout for reading the catalog. After it, a listing falls back to the apps in the last routes.
 const CATALOG_WITHIN: Duration = Duration::from_secs(2);
 
-impl Work<'_> {
+impl AppRequest<'_> {
     pub(super) async fn list(&self, may_know: impl Fn(&str) -> bool) -> Result<ListAppsResponse, GridError> {
         let (apps, is_one) = (self.read_or_recall().await, !self.app.is_empty());
         let selected =

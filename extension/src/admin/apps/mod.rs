@@ -41,8 +41,8 @@ pub(crate) struct AppsAdmin {
     pub(crate) access: Arc<Access>,
 }
 
-/// The work on one request about one app.
-struct Work<'a> {
+/// One request about one app, with its deadline.
+struct AppRequest<'a> {
     catalog: &'a CatalogClient,
     router: &'a Router,
     app: String,
@@ -56,40 +56,43 @@ impl apps_server::Apps for AppsAdmin {
         request: Request<ListAppsRequest>,
     ) -> Result<Response<ListAppsResponse>, Status> {
         let (who, app) = (Who::of_request(request.extensions()), &request.get_ref().app);
-        let work =
-            self.work(&request, app, if app.is_empty() { |_, _, _| Ok(()) } else { Access::check_know_app })?;
-        reply(work.list(|name| self.access.may_know_app(&who, name)).await)
+        let checked = self.check(
+            &request,
+            app,
+            if app.is_empty() { |_, _, _| Ok(()) } else { Access::check_know_app },
+        )?;
+        reply(checked.list(|name| self.access.may_know_app(&who, name)).await)
     }
 
     async fn describe_app(
         &self,
         request: Request<DescribeAppRequest>,
     ) -> Result<Response<DescribeAppResponse>, Status> {
-        reply(self.work(&request, &request.get_ref().app, Access::check_know_app)?.describe().await)
+        reply(self.check(&request, &request.get_ref().app, Access::check_know_app)?.describe().await)
     }
 
     async fn get_platform(
         &self,
         request: Request<GetPlatformRequest>,
     ) -> Result<Response<GetPlatformResponse>, Status> {
-        let work = self.work(&request, &request.get_ref().app, Access::check_deploy)?;
-        reply(work.platform().await.map(|platform| GetPlatformResponse { platform: Some(platform) }))
+        let checked = self.check(&request, &request.get_ref().app, Access::check_deploy)?;
+        reply(checked.platform().await.map(|platform| GetPlatformResponse { platform: Some(platform) }))
     }
 
     async fn open_deployment(
         &self,
         request: Request<OpenDeploymentRequest>,
     ) -> Result<Response<OpenDeploymentResponse>, Status> {
-        let work = self.work(&request, &request.get_ref().app, Access::check_deploy)?;
-        reply(work.open(signed(request, |request| &mut request.actor)).await)
+        let checked = self.check(&request, &request.get_ref().app, Access::check_deploy)?;
+        reply(checked.open(signed(request, |request| &mut request.actor)).await)
     }
 
     async fn upload_piece(
         &self,
         request: Request<UploadPieceRequest>,
     ) -> Result<Response<UploadPieceResponse>, Status> {
-        let work = self.work(&request, &request.get_ref().app, Access::check_deploy)?;
-        reply(work.upload(request.into_inner()).await.map(|()| UploadPieceResponse {}))
+        let checked = self.check(&request, &request.get_ref().app, Access::check_deploy)?;
+        reply(checked.upload(request.into_inner()).await.map(|()| UploadPieceResponse {}))
     }
 
     async fn advance_deployment(
@@ -97,7 +100,7 @@ impl apps_server::Apps for AppsAdmin {
         request: Request<AdvanceDeploymentRequest>,
     ) -> Result<Response<AdvanceDeploymentResponse>, Status> {
         reply(
-            self.work(&request, &request.get_ref().app, Access::check_deploy)?
+            self.check(&request, &request.get_ref().app, Access::check_deploy)?
                 .advance(request.get_ref())
                 .await,
         )
@@ -107,35 +110,40 @@ impl apps_server::Apps for AppsAdmin {
         &self,
         request: Request<RetireReleaseRequest>,
     ) -> Result<Response<RetireReleaseResponse>, Status> {
-        let work = self.work(&request, &request.get_ref().app, Access::check_deploy)?;
-        reply(work.retire(signed(request, |request| &mut request.actor)).await)
+        let checked = self.check(&request, &request.get_ref().app, Access::check_deploy)?;
+        reply(checked.retire(signed(request, |request| &mut request.actor)).await)
     }
 
     async fn remove_app(
         &self,
         request: Request<RemoveAppRequest>,
     ) -> Result<Response<RemoveAppResponse>, Status> {
-        let work = self.work(&request, &request.get_ref().app, Access::check_deploy)?;
-        reply(work.remove(signed(request, |request| &mut request.actor)).await.map(|()| RemoveAppResponse {}))
+        let checked = self.check(&request, &request.get_ref().app, Access::check_deploy)?;
+        reply(
+            checked
+                .remove(signed(request, |request| &mut request.actor))
+                .await
+                .map(|()| RemoveAppResponse {}),
+        )
     }
 }
 
 impl AppsAdmin {
-    /// Begins the work, if `check` allows it.
-    fn work<T>(
+    /// Returns the request, if `check` allows it.
+    fn check<T>(
         &self,
         request: &Request<T>,
         app: &str,
         check: fn(&Access, &Who, &str) -> Result<(), GridError>,
-    ) -> Result<Work<'_>, Status> {
+    ) -> Result<AppRequest<'_>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
         let checked = check(&self.access, &Who::of_request(request.extensions()), app);
         reply(checked.and_then(|()| if app.is_empty() { Ok(()) } else { check_app_name(app) }))?;
-        Ok(Work { catalog: &self.catalog, router: &self.router, app: app.to_owned(), until })
+        Ok(AppRequest { catalog: &self.catalog, router: &self.router, app: app.to_owned(), until })
     }
 }
 
-impl Work<'_> {
+impl AppRequest<'_> {
     fn time_left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }

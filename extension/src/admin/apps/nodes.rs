@@ -1,6 +1,6 @@
 //! The questions about an app to the live nodes, and to the leaders of regions.
 
-use super::{Work, invalid};
+use super::{AppRequest, invalid};
 use crate::admin::region_questions::region_deadline;
 use afdg_proto::{
     pb::{
@@ -59,7 +59,7 @@ impl States {
     }
 }
 
-impl Work<'_> {
+impl AppRequest<'_> {
     pub(super) async fn platform(&self) -> Result<Platform, GridError> {
         let answers = self.admit(AdmitReleaseRequest::default(), false).await?;
         let mut platforms =

@@ -1,6 +1,6 @@
 //! Opens a deployment, and stores its layers.
 
-use super::{Work, invalid};
+use super::{AppRequest, invalid};
 use afdg_proto::pb::{
     admin::{OpenDeploymentRequest, OpenDeploymentResponse, UploadPieceRequest},
     internal::AdmitReleaseRequest,
@@ -19,7 +19,7 @@ use bytes::Bytes;
 /// Not each request renews a deployment, because a change goes to all servers.
 const RENEW_AFTER_MS: u64 = 20_000;
 
-impl Work<'_> {
+impl AppRequest<'_> {
     pub(super) async fn open(
         &self,
         request: OpenDeploymentRequest,

@@ -62,7 +62,7 @@ pub(super) async fn create(
     let (missing_regions, wanted) = leave_out(wanted, &without, &covered.slots(), &routes)?;
     covered.check(&wanted)?;
     let began = Instant::now();
-    if let Err(error) = take_all(router, &routes, id, &nodes, &covered.slots()).await {
+    if let Err(error) = take_all(router, id, &nodes, &covered.slots()).await {
         let _ = change_all(router, id, &nodes, Step::Delete).await;
         return Err(GridError::new(Reason::NoLeader, format!("the snapshot was interrupted: {error}")).into());
     }
@@ -224,7 +224,6 @@ async fn prepare_all(
 /// Takes and confirms the snapshots. Fails unless they contain each of the `prepared` slots once, and no others.
 async fn take_all(
     router: &Router,
-    routes: &Routes,
     snapshot: u64,
     nodes: &BTreeMap<u64, u64>,
     prepared: &SlotSet,

@@ -78,18 +78,17 @@ impl Handled {
 
     /// Returns a success without a turn.
     pub fn new(id: MessageId, method: Arc<str>, sender: Option<AgentRef>, is_send: bool) -> Self {
-        let (at_ms, duration_us, failure, has_small_response, number) = Default::default();
         Self {
             id,
             method,
             sender,
             is_send,
-            at_ms,
-            duration_us,
-            failure,
+            at_ms: Default::default(),
+            duration_us: Default::default(),
+            failure: Default::default(),
             details: None,
-            has_small_response,
-            number,
+            has_small_response: Default::default(),
+            number: Default::default(),
         }
     }
 

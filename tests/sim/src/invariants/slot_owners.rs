@@ -52,8 +52,12 @@ pub enum Step {
 
 impl SlotOwners {
     pub fn new() -> Self {
-        let (regions, sealed, shifts) = Default::default();
-        Self { regions, sealed, shifts, forgotten: ForgetIds { now_s: 0, routers_until_ms: 0 } }
+        Self {
+            regions: Default::default(),
+            sealed: Default::default(),
+            shifts: Default::default(),
+            forgotten: ForgetIds { now_s: 0, routers_until_ms: 0 },
+        }
     }
 
     /// Checks a region after its latest entry. Returns the shift that this entry has advanced, if any.

@@ -24,7 +24,7 @@ const DEMAND_LASTS: Duration = Duration::from_secs(10);
 /// A node that has just started can't fetch at once. For this time, that counts as a part of the start.
 const FETCH_PATIENCE: Duration = Duration::from_secs(10);
 
-pub struct Slot {
+pub struct HostedRelease {
     pub release: Release,
     created: Instant,
     role: watch::Sender<Role>,
@@ -73,7 +73,7 @@ impl Role {
     }
 }
 
-impl Slot {
+impl HostedRelease {
     pub(super) fn new(release: Release, role: Role) -> Self {
         let (role, state) = (watch::Sender::new(role), watch::Sender::new(State::Loading(String::new())));
         Self {
@@ -233,14 +233,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_delayed_fetch_holds_back_the_start_of_a_node_only_briefly() {
-        let slot = Slot::new(Release::default(), Role::Current);
-        slot.set_state(State::Loading("no leader".to_owned()));
-        assert!(slot.is_starting());
+        let hosted = HostedRelease::new(Release::default(), Role::Current);
+        hosted.set_state(State::Loading("no leader".to_owned()));
+        assert!(hosted.is_starting());
         tokio::time::advance(FETCH_PATIENCE).await;
-        assert!(!slot.is_starting());
-        slot.set_state(State::Loading(String::new()));
-        assert!(slot.is_starting());
-        slot.set_state(State::Failed("no secret".to_owned(), Role::Current));
-        assert!(!slot.is_starting());
+        assert!(!hosted.is_starting());
+        hosted.set_state(State::Loading(String::new()));
+        assert!(hosted.is_starting());
+        hosted.set_state(State::Failed("no secret".to_owned(), Role::Current));
+        assert!(!hosted.is_starting());
     }
 }

@@ -1,10 +1,11 @@
-//! Deletes the oldest tombstones of a compacted partition. Only programs before format version 15 propose it.
+//! The operations that no server proposes any more. Stored logs may contain them.
 
 use super::OpOutcome;
 use crate::table::{compacted, partitions};
 use afdg_types::{RowsError, RowsMut, topics::PartitionId};
 use serde::{Deserialize, Serialize};
 
+/// Deletes the oldest tombstones of a compacted partition. Proposed before format version 15.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveTombstones {
     pub partition: PartitionId,
