@@ -63,16 +63,7 @@ pub(crate) struct Verified {
 
 impl Verified {
     pub(crate) fn new(name: String, claims: Claims) -> Arc<Self> {
-        let escaped = |(prefix, subject): (&str, &str)| format!("{prefix}:{}", subject.escape_debug());
-        // Escaping would turn a tab into `\t`, and so give one subject the name of another.
-        let had_escapes =
-            |(prefix, subject): &(&str, &str)| *prefix != "token" && !subject.contains(char::is_control);
-        let former_name = name.split_once(':').filter(had_escapes).map(escaped);
-        Arc::new(Self {
-            former_name: former_name.filter(|former| *former != name),
-            name: name.into(),
-            claims,
-        })
+        Arc::new(Self { former_name: afdg_types::access::former_name(&name), name: name.into(), claims })
     }
 }
 

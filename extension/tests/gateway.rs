@@ -7,8 +7,8 @@ use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, HttpConfig
 use afdg_proto::{
     pb::{
         admin::{
-            GetActivityRequest, GetPlatformRequest, InspectAgentRequest, ListAgentsRequest,
-            SearchAgentsRequest, agents_client::AgentsClient, apps_client::AppsClient,
+            GetActivityRequest, InspectAgentRequest, ListAgentsRequest, SearchAgentsRequest,
+            agents_client::AgentsClient,
         },
         internal::{
             AnnounceRequest, AnnounceResponse, ChangeAppRequest, ChangeAppResponse, ChangeDefinitionsRequest,

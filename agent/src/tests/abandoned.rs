@@ -49,7 +49,9 @@ impl Script {
                     () = yield_now() => {}
                 },
                 "drop waiting call" => drop(ctx.call(call("b", "wait")).now_or_never()),
-                "drop action" => drop(timeout(MOMENT, ctx.run::<()>("pay", pending())).await),
+                "drop action" => drop(
+                    timeout(MOMENT, ctx.run_action::<()>(crate::Action::new("pay", |_| pending()))).await,
+                ),
                 "drop wait" => {
                     let promise = ctx.promise().await?;
                     drop(ctx.wait::<()>(promise, MINUTE).now_or_never());

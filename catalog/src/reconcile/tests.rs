@@ -140,7 +140,6 @@ fn a_cluster_comes_up_step_by_step() {
 fn the_first_placement_does_not_count_a_drained_node() {
     let mut catalog = Catalog::new();
     catalog.go(0);
-    catalog.log.apply(Command::RaiseFormat(RaiseFormat { version: 2, at_ms: 1 }));
     catalog.register("a");
     catalog.register("b");
     let (actor, reason) = ("ann".to_owned(), "why".to_owned());
@@ -151,7 +150,7 @@ fn the_first_placement_does_not_count_a_drained_node() {
         reason,
         at_ms: 2,
     }));
-    assert!(catalog.go(10).is_empty());
+    assert_eq!(catalog.go(10), ["raise"]);
     catalog.register("c");
     assert_eq!(catalog.go(20), ["place"]);
 }
@@ -163,8 +162,6 @@ fn a_move_ends_when_the_leader_reports_the_new_voters_or_the_node_is_dead() {
     catalog.register("a");
     catalog.register("b");
     catalog.go(0);
-    let raise = RaiseFormat { version: 2, at_ms: 1 };
-    catalog.log.apply(Command::RaiseFormat(raise));
     let hear = |catalog: &mut Catalog, at_ms, voters: &[u64]| {
         (1..=3).for_each(|node| catalog.hear(node, at_ms, &[]));
         catalog.hear(1, at_ms, &[1, 2]);

@@ -2,10 +2,12 @@
 //!
 //! Callers may only do what a rule allows. An open grid has the rule [`AccessRule::open`].
 
+mod earlier;
 mod placeholders;
 mod principal;
 mod rules;
 
+pub use earlier::former_name;
 pub use placeholders::{SUBJECT, has_placeholder};
 pub use principal::{CLAIM_PREFIX, Claims, Principal, is_claim_name};
 pub use rules::{Access, AccessRules, Target};

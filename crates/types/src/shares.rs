@@ -100,7 +100,7 @@ impl Counter {
         Amount::new(self.messages.load(Relaxed), self.bytes.load(Relaxed))
     }
 
-    pub fn add(self: Arc<Self>, bytes: usize) -> Counted {
+    pub fn count(self: Arc<Self>, bytes: usize) -> Counted {
         self.messages.fetch_add(1, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
         Counted { counter: self, bytes }
@@ -163,7 +163,7 @@ impl Usage {
     /// Counts one message. Without a caller, it counts only towards the total.
     pub fn take(&mut self, caller: Option<&str>, bytes: usize) -> Taken {
         let _of_caller = caller.map(|caller| self.callers.add(caller, bytes));
-        Taken { total: Arc::clone(&self.total).add(bytes), _of_caller }
+        Taken { total: Arc::clone(&self.total).count(bytes), _of_caller }
     }
 }
 
@@ -179,7 +179,7 @@ impl ByCaller<Counter> {
     }
 
     pub fn add(&mut self, caller: &str, bytes: usize) -> Counted {
-        self.get_or_insert_with(caller, Counter::default).add(bytes)
+        self.get_or_insert_with(caller, Counter::default).count(bytes)
     }
 }
 

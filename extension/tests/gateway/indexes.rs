@@ -3,7 +3,7 @@
 use super::{Grid, code_and_reason, grid};
 use afdg_proto::pb::{
     admin::{
-        CreateIndexRequest, ListIndexesRequest, Rule, SearchAgentsRequest, agents_client::AgentsClient,
+        CreateIndexRequest, Rule, SearchAgentsRequest, agents_client::AgentsClient,
         indexes_client::IndexesClient, rule::Permission,
     },
     internal::{self, ScatterOutcome, outcome},

@@ -34,7 +34,7 @@ impl Holdings {
     pub fn add(&mut self, origin: &Origin, bytes: usize) -> Held {
         let counted = match caller_of(origin) {
             Some(caller) => self.identified.add(caller, bytes),
-            None => Arc::clone(&self.anonymous).add(bytes),
+            None => Arc::clone(&self.anonymous).count(bytes),
         };
         Held { counted, is_of_record: is_of_record(origin) }
     }

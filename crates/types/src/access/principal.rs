@@ -1,6 +1,6 @@
 //! The identity and the claims of a caller, which access rules match.
 
-use super::fits;
+use super::{earlier::fits_escaped, fits};
 use std::collections::BTreeMap;
 
 /// Prefix of a rule's `who` that selects callers by a claim, as in `claim:role=editor`.
@@ -14,7 +14,7 @@ pub type Claims = BTreeMap<String, Vec<String>>;
 pub struct Principal<'a> {
     /// Such as `cert:alice`.
     pub name: &'a str,
-    /// The name with backslashes before quotes and backslashes, if that differs. Earlier releases compared rules with it.
+    /// See [`former_name`](super::former_name).
     pub former_name: Option<&'a str>,
     pub claims: &'a Claims,
 }
@@ -40,12 +40,6 @@ impl<'a> Principal<'a> {
     pub(super) fn claim(self, name: &str) -> &'a [String] {
         self.claims.get(name).map_or(&[], Vec::as_slice)
     }
-}
-
-/// Matches an escaped name. `CORP\*` must not match `CORP\'x`, which is the escaped form of `CORP'x`.
-fn fits_escaped(pattern: &str, former_name: &str) -> bool {
-    let backslashes = pattern.trim_end_matches('*').chars().rev().take_while(|last| *last == '\\').count();
-    backslashes.is_multiple_of(2) && fits(pattern, former_name)
 }
 
 /// Splits `claim:NAME=VALUE`.

@@ -1,7 +1,7 @@
 //! Accepted records and positions across generations, shifts and restores. Add new frozen bytes, but never edit existing ones.
 
 use crate::{
-    cluster::{DONE, MORE, apply, backup, finish_upkeep, restore, restore_step, shift, step, with_slots},
+    cluster::{DONE, MORE, apply, backup, finish_upkeep, restore, shift, step, with_slots},
     frozen_bytes::{alice, is_row, op_is},
     partitions::PARTITION,
     region::{Region, agent, id, number_of},
@@ -10,7 +10,7 @@ use crate::{
 use afdg_region_machine::{
     Op, OpOutcome,
     op::{
-        AcceptRecords, CommitTurn, FollowDefinitions, ReplayRecords, RestoreStep, SavePositions, ShiftStep,
+        AcceptRecords, CommitTurn, FollowDefinitions, ReplayRecords, SavePositions, ShiftStep,
         SubscribedRecord, UPKEEP_ROWS_PER_OP,
     },
     table::{

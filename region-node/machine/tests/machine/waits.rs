@@ -7,11 +7,11 @@ use crate::{
 use afdg_region_machine::{
     Op, OpOutcome, Suspended,
     op::{
-        CommitTurn, CompletePromise, FailAttempt, Next, RecordStep, Restore, RestoreStep, ShiftStep,
-        SuspendTurn, WakeMessages,
+        CommitTurn, CompletePromise, FailAttempt, Next, RecordStep, Restore, RestoreStep, SuspendTurn,
+        WakeMessages,
     },
     table::{
-        backup_row::{BackupRow, is_backed_up},
+        backup_row::is_backed_up,
         fence, inbox,
         restore::Gap,
         steps::{self, StepKey, StepState, StoredStep},

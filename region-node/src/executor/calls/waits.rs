@@ -274,7 +274,7 @@ mod tests {
             holds_agent: true,
         };
         let end = WaitEnd::First { index: 0, result: Ok("1".into()) };
-        let stored = stored_end(&wait(&[&own, &named]), &end, Some(1)).unwrap();
+        let stored = stored_end(&wait(&[&own, &named]), &end, 1).unwrap();
         let state = |wait| wait_state(&wait, Some(Ok(stored.clone())));
         assert_eq!(state(wait(&[&own, &named])), Ok((WaitState::Ended(end), None)));
         for other in [wait(&[&named, &own]), wait(&[&own]), wait(&[])] {

@@ -188,16 +188,6 @@ mod tests {
     }
 
     #[test]
-    fn topics_need_an_earlier_format_than_indexes() {
-        let declared =
-            projection("topics: [{ name: 'paid' }, { name: 'sums' compact: true }] indexes: 'sum'");
-        let topics = Topics::default();
-        let missing = declared.missing(&topics, &Definitions::default());
-        let possible = |version| missing.iter().filter(|one| one.check_version(version).is_ok()).count();
-        assert_eq!([6, 7, 10, 11].map(possible), [0, 1, 2, 3]);
-    }
-
-    #[test]
     fn invalid_declarations_name_their_type() {
         for options in ["indexes: 'sum..cents'", "topics: { name: 'a b' }"] {
             let error = Declared::of(&[description(options)]).err().unwrap().to_string();
