@@ -265,8 +265,7 @@ mod tests {
         let root = Cli::command();
         let (mut meanings, mut names) = (BTreeMap::new(), BTreeMap::new());
         for flag in with_descendants(&root).into_iter().flat_map(clap::Command::get_arguments) {
-            // Hidden flags keep the meanings of earlier releases.
-            let Some(name) = flag.get_long().filter(|_| !flag.is_hide_set()) else { continue };
+            let Some(name) = flag.get_long() else { continue };
             assert_eq!(flag.get_all_aliases().unwrap_or_default(), [""; 0], "--{name}");
             let help = flag.get_help().unwrap().to_string();
             assert_eq!(name == "reason", help.starts_with("Reason"), "--{name}: {help}");

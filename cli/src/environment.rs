@@ -13,9 +13,9 @@ pub const HOME: &str = "HOME";
 pub const TOKEN: &str = "AFDG_TOKEN";
 /// The actor, for the audit log.
 pub const ACTOR: &str = "AFDG_ACTOR";
-/// `true` stands for `afdg status --ignore-handlers`. Unlike the flag, it does not disturb earlier programs.
+/// `true` stands for `afdg status --ignore-handlers`.
 pub const IGNORE_HANDLERS: &str = "AFDG_IGNORE_HANDLERS";
-/// `true` stands for `--unless-down`. Earlier programs refuse the flag, but ignore the variable.
+/// `true` stands for `--unless-down`.
 pub const UNLESS_DOWN: &str = "AFDG_UNLESS_DOWN";
 /// The user name, set by the system. Used as the actor if [`ACTOR`] is not set.
 pub const USER: &str = "USER";

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs, duration},
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     failure::{Usage, tell},
     output::{Output, grouped},
 };
@@ -201,7 +201,7 @@ pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
                 check_names(&client, "", &agent_type, "").await?;
             }
             activity::print_blocked(&found, min, format, output)?;
-            return Gaps { silent: found.silent_regions, outdated: Vec::new() }.check();
+            return Gaps { silent: found.silent_regions }.check();
         }
         AgentCommand::Cancel { waiting, messages, change, one } => {
             cancel((waiting, messages), change, &one, output).await?;
@@ -290,8 +290,7 @@ async fn cancel(
     let request =
         CancelMessagesRequest { agent: agent.to_string(), waiting, message_ids, dry_run, actor, reason };
     let done = client.agents().cancel_messages(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let done = response_of(done, &client, format_args!("cancel messages to {agent}"))?;
+    let done = response_of_change(done, &client, format_args!("cancel messages to {agent}"))?;
     match one.output.output {
         Format::Json => {
             let messages: Vec<_> = done.messages.iter().map(activity::queued_as_json).collect();
@@ -338,8 +337,7 @@ async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
                 .agents()
                 .delete_agents(DeleteAgentsRequest { agents, actor, reason, filter, command })
                 .await;
-            let done = done.map_err(|status| CallFailure::of_change(&status));
-            let done = response_of(done, &client, "delete agents")?;
+            let done = response_of_change(done, &client, "delete agents")?;
             deleted += u64::from(done.deleted);
             failures.extend(done.failures);
         }

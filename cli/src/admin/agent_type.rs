@@ -10,7 +10,7 @@ use super::{
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     call::{fetch_types, method_summaries, reentrancy},
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     failure::usage,
     output::{Output, Table},
 };
@@ -129,8 +129,7 @@ async fn limit(args: LimitArgs, output: &mut Output) -> anyhow::Result<()> {
     let client = Client::connect(&args.endpoint).await?;
     fetch_types(&client).await?.named(&args.name)?;
     let done = client.cluster().set_type_limits(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let limits = response_of(done, &client, format_args!("change limits of {}", args.name))?.limits;
+    let limits = response_of_change(done, &client, format_args!("change limits of {}", args.name))?.limits;
     print_settings(&settings_of(&limits), LEGEND, args.output.output, output)
 }
 
@@ -146,8 +145,7 @@ async fn remove(name: String, actor: ActorArgs, client: &Client, output: &mut Ou
     }
     let request = RemoveTypeRequest { r#type: name.clone(), actor, reason };
     let done = client.cluster().remove_type(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    response_of(done, client, format_args!("remove {name}"))?;
+    response_of_change(done, client, format_args!("remove {name}"))?;
     Ok(output.line(format_args!("{name} removed"))?)
 }
 

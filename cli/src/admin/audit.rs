@@ -37,7 +37,7 @@ record to their logs.")]
 pub async fn run(args: AuditArgs, output: &mut Output) -> anyhow::Result<u8> {
     let AuditCommand::List { limit, endpoint, output: OutputArgs { output: format } } = args.command;
     let client = Client::connect(&endpoint).await?;
-    // One more shows whether there are more, also with an extension that returns no tokens.
+    // One more shows whether there are more.
     let request = ListAuditRequest { limit: limit.saturating_add(1), page_token: String::new() };
     let limit = limit as usize;
     let send = async |request| client.cluster().list_audit(request).await;

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     output::{Output, Table, Tone},
 };
 use afdg_proto::pb::admin::{CatalogServer, RemoveCatalogServerRequest};
@@ -86,8 +86,7 @@ async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<()> {
         let (actor, reason) = (actor.clone(), reason.clone());
         let request = RemoveCatalogServerRequest { server: *server, actor, reason };
         let done = client.cluster().remove_catalog_server(request).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        response_of(done, &client, format_args!("remove catalog server {server}"))?;
+        response_of_change(done, &client, format_args!("remove catalog server {server}"))?;
         output.line(format_args!("removing catalog server {server}"))?;
     }
     if removed.is_empty() {

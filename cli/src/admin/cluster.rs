@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     output::Output,
 };
 use afdg_proto::pb::admin::{ListSettingsRequest, SetSettingsRequest, UpgradeClusterRequest};
@@ -108,8 +108,7 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
             let (set, reset) = sorted_changes(args.settings)?;
             let client = Client::connect(&args.endpoint).await?;
             let done = client.cluster().set_settings(SetSettingsRequest { set, reset, actor, reason }).await;
-            let done = done.map_err(|status| CallFailure::of_change(&status));
-            (response_of(done, &client, "change the cluster settings")?.settings, args.output)
+            (response_of_change(done, &client, "change the cluster settings")?.settings, args.output)
         }
     };
     print_settings(&settings, LEGEND, format.output, output)?;
@@ -120,8 +119,7 @@ async fn upgrade(args: UpgradeArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
     let client = Client::connect(&args.endpoint).await?;
     let done = client.cluster().upgrade_cluster(UpgradeClusterRequest { dry_run, actor, reason }).await;
-    let done =
-        response_of(done.map_err(|status| CallFailure::of_change(&status)), &client, "upgrade the cluster")?;
+    let done = response_of_change(done, &client, "upgrade the cluster")?;
     let (before, after) = (done.format_version_before, done.format_version_after);
     match args.output.output {
         Format::Json => output.json(&json!({"before": before, "after": after, "dry_run": dry_run}))?,

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     failure::{Usage, tell, usage},
     output::{Output, Table, grouped, utc},
 };
@@ -64,9 +64,6 @@ With -o json, prints one JSON object per line.")]
         limit: usize,
         #[command(flatten)]
         filter: FilterArgs,
-        /// Earlier name of --error
-        #[arg(long, hide = true, conflicts_with = "error")]
-        reason: Option<String>,
         #[command(flatten)]
         endpoint: EndpointArgs,
         #[command(flatten)]
@@ -86,12 +83,12 @@ With -o json, prints one JSON object per line.")]
     #[command(after_help = "Examples:
   afdg dead-letter retry 17@bank.v1.Account/alice --reason 'the bug is fixed'
   afdg dead-letter retry --type bank.v1.Account --method Deposit --dry-run")]
-    Retry(SettleLettersArgs),
+    Retry(SettleArgs),
     /// Delete dead letters
     #[command(after_help = "Examples:
   afdg dead-letter drop 17@bank.v1.Account/alice --reason 'a test message'
   afdg dead-letter drop --agent bank.v1.Account/alice --dry-run")]
-    Drop(SettleLettersArgs),
+    Drop(SettleArgs),
 }
 
 #[derive(Args, Debug)]
@@ -153,44 +150,6 @@ pub struct SettleArgs {
     output: OutputArgs,
 }
 
-/// [`SettleArgs`], and their earlier spelling `--reason CODE --because TEXT`.
-#[derive(Args, Debug)]
-#[command(
-    mut_group("which", |which| which.required(false)),
-    mut_arg("reason", |reason| reason.required_unless_present("because"))
-)]
-struct SettleLettersArgs {
-    #[command(flatten)]
-    args: SettleArgs,
-    /// Reason for the audit log. With it, --reason means --error
-    #[arg(long, hide = true)]
-    because: Option<String>,
-}
-
-impl SettleLettersArgs {
-    fn in_current_spelling(self) -> anyhow::Result<SettleArgs> {
-        let Self { mut args, because } = self;
-        // A dry run needs no text, and an error's code is never taken as one.
-        let is_dry_filter = args.change.dry_run
-            && !args.all
-            && args.filter.error.is_empty()
-            && (is_code(&args.change.reason) || args.names.is_empty() && args.filter.is_empty());
-        if because.is_none() && !is_dry_filter {
-            return Ok(args);
-        }
-        let code = std::mem::replace(&mut args.change.reason, because.unwrap_or_default());
-        if !code.is_empty() {
-            if args.all || !args.filter.error.is_empty() {
-                return usage(
-                    "--reason selects by error here, so it can't be combined with --error or --all",
-                );
-            }
-            args.filter.error = code;
-        }
-        Ok(args)
-    }
-}
-
 /// Returns `true` if the text looks like the reason of an error, such as `HANDLER_PANICKED`.
 fn is_code(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_uppercase() || c == '_')
@@ -198,14 +157,7 @@ fn is_code(text: &str) -> bool {
 
 pub async fn run(args: DeadLetterArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        DeadLetterCommand::List {
-            limit,
-            mut filter,
-            reason,
-            endpoint,
-            output: OutputArgs { output: format },
-        } => {
-            filter.error = reason.unwrap_or(filter.error);
+        DeadLetterCommand::List { limit, filter, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
             list(&client, Kind::DeadLetter, &filter, limit, format, output).await
         }
@@ -213,12 +165,8 @@ pub async fn run(args: DeadLetterArgs, output: &mut Output) -> anyhow::Result<u8
             let client = Client::connect(&endpoint).await?;
             show(&client, Kind::DeadLetter, &name, format, output).await
         }
-        DeadLetterCommand::Retry(args) => {
-            settle(args.in_current_spelling()?, Kind::DeadLetter, Action::Retry, output).await
-        }
-        DeadLetterCommand::Drop(args) => {
-            settle(args.in_current_spelling()?, Kind::DeadLetter, Action::Drop, output).await
-        }
+        DeadLetterCommand::Retry(args) => settle(args, Kind::DeadLetter, Action::Retry, output).await,
+        DeadLetterCommand::Drop(args) => settle(args, Kind::DeadLetter, Action::Drop, output).await,
     }
 }
 
@@ -500,8 +448,7 @@ pub async fn settle_all(
     for part in names.chunks(SETTLED_AT_ONCE) {
         let request = SettleDeadLettersRequest { names: part.to_vec(), command, ..request.clone() };
         let done = client.dead_letters().settle_dead_letters(request).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        settled += response_of(done, client, format_args!("change {}s", kind.noun()))?.settled;
+        settled += response_of_change(done, client, format_args!("change {}s", kind.noun()))?.settled;
     }
     Ok(settled)
 }

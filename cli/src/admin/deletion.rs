@@ -1,15 +1,11 @@
 //! Selects the agents of a deletion, request by request.
 
-use super::{
-    gaps::{Gaps, is_unknown_type},
-    schedule,
-};
+use super::{gaps::Gaps, schedule};
 use crate::client::{Client, response_of_read};
 use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{ListAgentsRequest, ListFinishedMessagesRequest, ScheduleFilter};
 use afdg_types::limits::{LIST_AGENTS_MAX, LIST_MESSAGES_MAX};
 use std::collections::BTreeSet;
-use tonic::Code;
 
 /// Agents per request: few enough that the request ends before its deadline.
 const DELETED_AT_ONCE: usize = 100;
@@ -79,16 +75,12 @@ async fn with_history(client: &Client, agent_type: &str) -> anyhow::Result<BTree
         page_size: LIST_MESSAGES_MAX,
         ..Default::default()
     });
-    let fetch = async |request| match client.messages().list_finished_messages(request).await {
-        // Earlier servers keep no history.
-        Err(status) if status.code() == Code::Unimplemented || is_unknown_type(&status) => {
-            Ok(Default::default())
-        }
-        page => response_of_read(page, client, "list workflows"),
+    let fetch = async |request| {
+        response_of_read(client.messages().list_finished_messages(request).await, client, "list workflows")
     };
     let (mut agents, mut gaps) = (BTreeSet::new(), Gaps::default());
-    while let Some(page) = pages.next(&fetch).await? {
-        gaps.add(&page.silent_regions, &[]);
+    while let Some(page) = pages.next(fetch).await? {
+        gaps.add(&page.silent_regions);
         agents.extend(page.messages.into_iter().map(|message| message.agent));
     }
     gaps.check().map(|_| agents)

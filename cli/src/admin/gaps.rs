@@ -1,7 +1,7 @@
-//! Results that are incomplete or missing, because of a limit, or because servers are silent or too old.
+//! Results that are incomplete or missing, because of a limit, or because servers are silent.
 
 use crate::{
-    client::{CallFailure, Client, Purpose, response_of, response_of_read},
+    client::CallFailure,
     failure::tell,
     output::{grouped, ids},
 };
@@ -9,7 +9,7 @@ use afdg_proto::pb::admin::GetActivityResponse;
 use afdg_runtime::process;
 use afdg_types::Reason;
 use anyhow::bail;
-use tonic::{Code, Response, Status};
+use tonic::Status;
 
 /// A description names at most this many regions.
 const REGIONS_NAMED_MAX: usize = 10;
@@ -18,38 +18,35 @@ const REGIONS_NAMED_MAX: usize = 10;
 #[derive(Default)]
 pub struct Gaps {
     pub silent: Vec<u64>,
-    /// Those silent regions whose nodes don't know the request.
-    pub outdated: Vec<u64>,
 }
 
 impl Gaps {
     pub fn of(activity: &GetActivityResponse) -> Self {
-        Self { silent: activity.silent_regions.clone(), outdated: activity.outdated_regions.clone() }
+        Self { silent: activity.silent_regions.clone() }
     }
 
     /// Notes regions. A listing meets a region once for each of its ranges of slots.
-    pub fn add(&mut self, silent: &[u64], outdated: &[u64]) {
-        for (known, new) in [(&mut self.silent, silent), (&mut self.outdated, outdated)] {
-            known.extend(new);
-            known.sort_unstable();
-            known.dedup();
-        }
+    pub fn add(&mut self, silent: &[u64]) {
+        self.silent.extend(silent);
+        self.silent.sort_unstable();
+        self.silent.dedup();
     }
 
-    /// Returns one sentence for each cause.
-    pub fn describe(&self) -> Vec<String> {
-        let others: Vec<_> =
-            self.silent.iter().copied().filter(|region| !self.outdated.contains(region)).collect();
-        let others = named(&others).map(|regions| format!("{regions} did not respond; see 'afdg status'"));
-        let outdated =
-            named(&self.outdated).map(|regions| format!("nodes of {regions} need a newer version of AFDG"));
-        others.into_iter().chain(outdated).collect()
+    /// Names the missing regions, if there are any.
+    pub fn describe(&self) -> Option<String> {
+        let regions = match self.silent.len() {
+            0 => return None,
+            1 => format!("region {}", ids(&self.silent)),
+            2..=REGIONS_NAMED_MAX => format!("regions {}", ids(&self.silent)),
+            count => format!("{count} regions"),
+        };
+        Some(format!("{regions} did not respond; see 'afdg status'"))
     }
 
     /// Fails if regions are missing, so that a script does not take a part for the whole.
     pub fn check(&self) -> anyhow::Result<u8> {
-        if !self.silent.is_empty() {
-            bail!("the result is incomplete: {}", self.describe().join("; "));
+        if let Some(gaps) = self.describe() {
+            bail!("the result is incomplete: {gaps}");
         }
         Ok(process::EXIT_OK)
     }
@@ -63,46 +60,4 @@ pub fn tell_more(shown: usize) {
 /// Returns `true` if the grid has refused a read because it does not know an agent type.
 pub fn is_unknown_type(status: &Status) -> bool {
     CallFailure::of_read(status).reason == Reason::UnknownType.as_str()
-}
-
-fn named(regions: &[u64]) -> Option<String> {
-    match regions.len() {
-        0 => None,
-        1 => Some(format!("region {}", ids(regions))),
-        2..=REGIONS_NAMED_MAX => Some(format!("regions {}", ids(regions))),
-        count => Some(format!("{count} regions")),
-    }
-}
-
-/// Like [`response_of_read`], for a request that older extensions don't know.
-pub fn response_of_new<T>(
-    result: Result<Response<T>, Status>,
-    client: &Client,
-    action: &str,
-) -> anyhow::Result<T> {
-    if result.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-        bail!("can't {action} at {}: the grid's servers need a newer version of AFDG", client.endpoint());
-    }
-    response_of_read(result, client, action)
-}
-
-/// Like [`response_of_new`], for a service that older extensions don't know. They take its name for that of an agent type.
-pub fn response_of_new_service<T>(
-    result: Result<Response<T>, Status>,
-    purpose: Purpose,
-    client: &Client,
-    action: &str,
-) -> anyhow::Result<T> {
-    let is_unimplemented = result.as_ref().is_err_and(|status| status.code() == Code::Unimplemented);
-    let result = result.map_err(|status| match purpose {
-        Purpose::Read => CallFailure::of_read(&status),
-        Purpose::Message | Purpose::Change => CallFailure::of_change(&status),
-    });
-    let is_unknown = result.as_ref().is_err_and(|failure| {
-        failure.reason == Reason::UnknownType.as_str() && failure.message.contains("afdg.admin.v1.")
-    });
-    if is_unimplemented || is_unknown {
-        bail!("can't {action} at {}: the grid's servers need a newer version of AFDG", client.endpoint());
-    }
-    response_of(result, client, action)
 }

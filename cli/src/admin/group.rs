@@ -3,7 +3,7 @@
 use super::{gaps::Gaps, listing::Listing};
 use crate::{
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     failure::tell,
     output::{Output, Table, grouped},
 };
@@ -334,7 +334,7 @@ impl Target {
         client: &Client,
         verb: &str,
     ) -> anyhow::Result<T> {
-        response_of(result.map_err(|status| CallFailure::of_change(&status)), client, self.action(verb))
+        response_of_change(result, client, self.action(verb))
     }
 
     fn print_state(&self, state: &str, text: &str, output: &mut Output) -> anyhow::Result<()> {

@@ -2,13 +2,13 @@
 
 use super::{
     activity::span,
-    gaps::{Gaps, response_of_new, tell_more},
+    gaps::{Gaps, tell_more},
     listing::{Listing, limit_of, page_size_for},
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     call::fetch_types,
-    client::Client,
+    client::{Client, response_of_read},
     failure::{Usage, tell},
     output::{Output, Table, Tone, utc},
 };
@@ -77,7 +77,7 @@ pub async fn history(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u
     let types = fetch_types(&client).await?;
     let agent_type = &types.named(agent.agent_type())?.name;
     let found = client.agents().list_history(ListHistoryRequest { agent: agent.to_string() }).await;
-    let found = response_of_new(found, &client, &format!("read the history of {agent}"))?;
+    let found = response_of_read(found, &client, &format!("read the history of {agent}"))?;
     // A new version of the type may lack the method. The message is then shown without its response.
     let decode = |message: &HandledMessage| -> Option<Value> {
         let response = message.response.as_ref()?;
@@ -170,12 +170,11 @@ async fn fetch_errors(
     while found.errors.len() <= limit
         && let Some(page) = listing.next(send).await
     {
-        let page = response_of_new(page, client, "list errors")?;
+        let page = response_of_read(page, client, "list errors")?;
         found.regions.extend(page.regions);
         found.errors.extend(page.errors);
     }
-    let Gaps { silent, outdated } = listing.gaps;
-    Ok(GetActivityResponse { silent_regions: silent, outdated_regions: outdated, ..found })
+    Ok(GetActivityResponse { silent_regions: listing.gaps.silent, ..found })
 }
 
 /// Returns the crashes of quarantined requests, oldest first. The catalog keeps them, because a crash ends the leadership

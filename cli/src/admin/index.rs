@@ -2,12 +2,12 @@
 
 use super::{
     check_names,
-    gaps::{Gaps, response_of_new_service},
+    gaps::Gaps,
     waiting::{NoWaitArgs, Waiting},
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_change, response_of_read},
     failure::tell_prose,
     output::{Output, Table, Tone, counted},
 };
@@ -98,7 +98,7 @@ pub async fn run(args: IndexArgs, output: &mut Output) -> anyhow::Result<u8> {
             let indexes = fetch(&client, &agent_type).await?;
             print_list(&indexes, format, output)?;
             let mut gaps = Gaps::default();
-            indexes.iter().for_each(|index| gaps.add(&index.silent_regions, &[]));
+            indexes.iter().for_each(|index| gaps.add(&index.silent_regions));
             return gaps.check();
         }
         IndexCommand::Drop(target) => drop_index(target, output).await?,
@@ -109,7 +109,7 @@ pub async fn run(args: IndexArgs, output: &mut Output) -> anyhow::Result<u8> {
 /// Returns the indexes of a type, or all if `agent_type` is empty.
 pub async fn fetch(client: &Client, agent_type: &str) -> anyhow::Result<Vec<Index>> {
     let listed = client.indexes().list_indexes(ListIndexesRequest { r#type: agent_type.to_owned() }).await;
-    Ok(response_of_new_service(listed, Purpose::Read, client, "list indexes")?.indexes)
+    Ok(response_of_read(listed, client, "list indexes")?.indexes)
 }
 
 async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -119,7 +119,7 @@ async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow
     check_names(&client, "", &agent_type, "").await?;
     let request = CreateIndexRequest { r#type: agent_type.clone(), path, actor, reason };
     let created = client.indexes().create_index(request).await;
-    let path = response_of_new_service(created, Purpose::Change, &client, "create the index")?.path;
+    let path = response_of_change(created, &client, "create the index")?.path;
     let index = await_build(&client, &agent_type, &path, wait).await.context("the index was created")?;
     match format {
         Format::Json => output.json(&as_json(&index))?,
@@ -180,7 +180,7 @@ async fn await_build(
             return Ok(index);
         }
         let mut state = vec![format!("built in {} of {} regions", index.regions_built, index.regions)];
-        state.extend(Gaps { silent: index.silent_regions, outdated: Vec::new() }.describe());
+        state.extend(Gaps { silent: index.silent_regions }.describe());
         waiting.pause(&state.join("; ")).await?;
     }
 }
@@ -192,7 +192,7 @@ async fn drop_index(target: Target, output: &mut Output) -> anyhow::Result<()> {
     check_names(&client, "", &agent_type, "").await?;
     let request = DropIndexRequest { r#type: agent_type.clone(), path: path.clone(), actor, reason };
     let dropped = client.indexes().drop_index(request).await;
-    response_of_new_service(dropped, Purpose::Change, &client, "drop the index")?;
+    response_of_change(dropped, &client, "drop the index")?;
     match format {
         Format::Json => output.json(&json!({"type": agent_type, "path": path, "state": "dropped"}))?,
         Format::Table => output.prose(format_args!("the index of {agent_type} on {path} is dropped"))?,

@@ -11,7 +11,7 @@ use crate::{
 };
 use afdg_proto::pb::admin::{InspectAgentRequest, InspectAgentResponse};
 use afdg_types::{AgentRef, limits::INSPECT_ITEMS_MAX};
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ Entities with shorter keys come first. \
 
 /// The grid counts at most this many accepted sends of an agent.
 const SENDS_COUNTED_MAX: u32 = 1_000;
-/// Maximum number of entities of one page. Servers without paging return this many at most.
+/// Maximum number of entities of one page.
 const PAGE_SIZE_MAX: usize = INSPECT_ITEMS_MAX as usize;
 
 #[derive(Args, Debug)]
@@ -92,8 +92,7 @@ async fn fetch(args: &InspectArgs, items_max: Option<u32>) -> anyhow::Result<Ins
     let page_size = |listed: usize| (limit - listed).min(PAGE_SIZE_MAX) as u32;
     let first = InspectAgentRequest {
         agent: agent.to_string(),
-        // Servers without paging ignore `without_items`.
-        items_max: items_max.unwrap_or(1),
+        items_max: items_max.unwrap_or_default(),
         without_items: items_max.is_none(),
         page_token: args.after.clone(),
         page_size: page_size(0),
@@ -122,25 +121,17 @@ async fn fetch(args: &InspectArgs, items_max: Option<u32>) -> anyhow::Result<Ins
 
 async fn fetch_page(client: &Client, request: InspectAgentRequest) -> anyhow::Result<InspectAgentResponse> {
     let agent = request.agent.clone();
-    let needs_paging = [&request.page_token, &request.entity_prefix, &request.promises_token]
-        .iter()
-        .any(|text| !text.is_empty());
     let found = client.agents().inspect_agent(request).await;
     if found.as_ref().is_err_and(is_unknown_type) {
         check_names(client, &agent, "", "").await?;
     }
-    let found = response_of_read(found, client, format_args!("inspect {agent}"))?;
-    if needs_paging && !found.is_paged {
-        bail!("can't select entities of {agent}: the grid's servers need a newer version of AFDG");
-    }
-    Ok(found)
+    response_of_read(found, client, format_args!("inspect {agent}"))
 }
 
 impl Inspection {
     /// Keeps the first `limit` entities and promises.
     fn first(mut agent: InspectAgentResponse, limit: usize) -> Self {
-        let may_be_cut = !agent.is_paged && agent.entities.len() >= PAGE_SIZE_MAX;
-        let more_entities = may_be_cut || agent.entities.len() > limit || !agent.next_page_token.is_empty();
+        let more_entities = agent.entities.len() > limit || !agent.next_page_token.is_empty();
         let more_promises = agent.promises.len() > limit;
         agent.entities.truncate(limit);
         agent.promises.truncate(limit);
@@ -152,15 +143,9 @@ impl Inspection {
         let Self { agent, more_entities, more_promises } = self;
         let [entities, promises] =
             [agent.entities.len(), agent.promises.len()].map(|count| grouped(count as u64));
-        let entities = if agent.is_paged || agent.entities.len() < PAGE_SIZE_MAX {
-            format!(
-                "only the first {entities} entities are shown, and there are more; use --limit 0 to list all, or --after KEY to continue"
-            )
-        } else {
-            format!(
-                "only the first {entities} entities are shown, and there may be more; the grid's servers need a newer version of AFDG to list them"
-            )
-        };
+        let entities = format!(
+            "only the first {entities} entities are shown, and there are more; use --limit 0 to list all, or --after KEY to continue"
+        );
         let promises =
             format!("only the first {promises} open promises are shown; use --limit 0 to list all");
         let failing = "more sends fail than are shown; raise --messages".to_owned();
@@ -289,14 +274,13 @@ mod tests {
     use afdg_proto::pb::admin::InspectedEntity;
 
     #[test]
-    fn a_full_response_of_a_server_without_paging_is_not_taken_for_all() {
-        let told = |count, is_paged, limit| {
+    fn only_entities_beyond_the_limit_are_reported_as_omitted() {
+        let told = |count, limit| {
             let entities = vec![InspectedEntity::default(); count];
-            let agent = InspectAgentResponse { entities, is_paged, ..Default::default() };
+            let agent = InspectAgentResponse { entities, ..Default::default() };
             Inspection::first(agent, limit).omissions().concat()
         };
-        assert_eq!(told(1_000, true, 1_000) + &told(999, false, 1_000), "");
-        assert!(told(1_000, false, usize::MAX).contains("newer version"));
-        assert!(told(999, false, 5).contains("first 5 entities"));
+        assert_eq!(told(1_000, 1_000), "");
+        assert!(told(999, 5).contains("first 5 entities"));
     }
 }

@@ -3,7 +3,7 @@
 use super::{activity::span, gaps::Gaps, listing::Listing};
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{
@@ -169,8 +169,8 @@ async fn set(
     let (Settings { at_once, per_second, per_minute }, (actor, reason)) = (settings, change.checked()?);
     let client = Client::connect(&target.endpoint).await?;
     let request = SetLimitRequest { name: target.name, at_once, per_second, per_minute, actor, reason };
-    let result = client.limits().set_limit(request).await.map_err(|status| CallFailure::of_change(&status));
-    let limit = response_of(result, &client, "set the limit")?.limit.unwrap_or_default();
+    let result = client.limits().set_limit(request).await;
+    let limit = response_of_change(result, &client, "set the limit")?.limit.unwrap_or_default();
     Ok(match target.output.output {
         Format::Json => output.json(&settings_json(&limit)),
         Format::Table => output.prose(format_args!("{} allows {}", limit.name, allowance(&limit))),
@@ -181,9 +181,8 @@ async fn delete(target: Target, change: ActorArgs, output: &mut Output) -> anyho
     let (name, (actor, reason)) = (target.name, change.checked()?);
     let client = Client::connect(&target.endpoint).await?;
     let request = DeleteLimitRequest { name: name.clone(), actor, reason };
-    let result =
-        client.limits().delete_limit(request).await.map_err(|status| CallFailure::of_change(&status));
-    response_of(result, &client, "delete the limit")?;
+    let result = client.limits().delete_limit(request).await;
+    response_of_change(result, &client, "delete the limit")?;
     Ok(match target.output.output {
         Format::Json => output.json(&json!({"name": name, "deleted": true})),
         Format::Table => output.prose(format_args!("deleted the limit {name}")),

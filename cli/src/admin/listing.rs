@@ -26,13 +26,13 @@ impl<Q: PageRequest> Listing<Q> {
         let gaps = &mut self.gaps;
         let fetch = async move |request| match send(request).await.map(Response::into_inner) {
             Ok(page) => {
-                gaps.add(page.silent_regions(), page.outdated_regions());
+                gaps.add(page.silent_regions());
                 Ok(page)
             }
             Err(status) => {
                 let mut metadata = CallFailure::of_read(&status).metadata;
                 let region = metadata.get("silent_region").and_then(|region| region.parse().ok());
-                gaps.add(&[region.ok_or(status)?], &[]);
+                gaps.add(&[region.ok_or(status)?]);
                 Ok(Q::Page::empty(metadata.remove("next_page_token").unwrap_or_default()))
             }
         };
@@ -111,16 +111,12 @@ mod tests {
         let send = async |request: GetActivityRequest| {
             let page = match request.page_token.as_str() {
                 "" => GetActivityResponse { silent_regions: vec![3], ..Page::empty("more".to_owned()) },
-                _ => GetActivityResponse {
-                    silent_regions: vec![2, 3],
-                    outdated_regions: vec![2],
-                    ..Default::default()
-                },
+                _ => GetActivityResponse { silent_regions: vec![2, 3], ..Default::default() },
             };
             Ok(Response::new(page))
         };
         let mut listing = Listing::new(GetActivityRequest::default());
         listing.items(9, send).await.unwrap();
-        assert_eq!((listing.gaps.silent, listing.gaps.outdated), (vec![2, 3], vec![2]));
+        assert_eq!(listing.gaps.silent, [2, 3]);
     }
 }

@@ -2,12 +2,12 @@
 
 use super::{
     check_names,
-    gaps::{is_unknown_type, response_of_new_service},
+    gaps::is_unknown_type,
     message::{agent_field, id_field},
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_read},
     failure::tell,
     output::{Output, Table, Tone, utc},
 };
@@ -62,7 +62,7 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
     if found.as_ref().map_or_else(is_unknown_type, |found| found.get_ref().lines.is_empty()) {
         check_names(&client, &request.agent, &request.r#type, "").await?;
     }
-    let found = response_of_new_service(found, Purpose::Read, &client, "read the handlers' log")?;
+    let found = response_of_read(found, &client, "read the handlers' log")?;
     print(&found.lines, args.output.output, output)?;
     if found.lines.len() >= request.limit as usize {
         let advice = if request.limit < LINES_MAX { "raise --limit" } else { "select fewer lines" };
@@ -70,9 +70,7 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
     }
     if !found.silent_nodes.is_empty() {
         let nodes = found.silent_nodes.join(", ");
-        bail!(
-            "the result is incomplete: {nodes} did not respond, or need a newer version of AFDG; see 'afdg node list'"
-        );
+        bail!("the result is incomplete: {nodes} did not respond; see 'afdg node list'");
     }
     Ok(process::EXIT_OK)
 }

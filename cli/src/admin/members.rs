@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, duration},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     environment,
     failure::{tell_prose, usage},
     output::{Output, Table},
@@ -195,8 +195,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     let warning = zones::of_drain(&known, &topology::regions(&client).await?, &nodes);
     let request = DrainNodesRequest { nodes: nodes.clone(), undrain: false, dry_run, actor, reason };
     let done = client.cluster().drain_nodes(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let planned = response_of(done, &client, format_args!("drain {}", names(&drained)))?.moves;
+    let planned = response_of_change(done, &client, format_args!("drain {}", names(&drained)))?.moves;
     warn(warning);
     if dry_run {
         print_moves(&planned, &known, output)?;
@@ -282,8 +281,7 @@ pub async fn undrain(args: UndrainArgs, output: &mut Output) -> anyhow::Result<(
     let ids = nodes.iter().map(|node| node.id).collect();
     let request = DrainNodesRequest { nodes: ids, undrain: true, dry_run, actor, reason };
     let done = client.cluster().drain_nodes(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    response_of(done, &client, format_args!("end the drain of {}", names(&nodes)))?;
+    response_of_change(done, &client, format_args!("end the drain of {}", names(&nodes)))?;
     let verb = if dry_run { "can take" } else { "takes" };
     Ok(output.prose(format_args!("{} {verb} replicas again", names(&nodes)))?)
 }
@@ -296,8 +294,7 @@ pub async fn forget(args: ForgetArgs, output: &mut Output) -> anyhow::Result<()>
     let node = find(&known, &args.node)?;
     let request = ForgetNodeRequest { node: node.id, dry_run, actor, reason };
     let done = client.cluster().forget_node(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let forgotten = response_of(done, &client, format_args!("forget {}", node.name))?.nodes;
+    let forgotten = response_of_change(done, &client, format_args!("forget {}", node.name))?.nodes;
     let verb = if dry_run { "would forget" } else { "forgot" };
     Ok(output.prose(format_args!(
         "{verb} {}. To join again, it needs an empty data folder",
@@ -324,8 +321,7 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
         reason,
     };
     let done = client.cluster().move_replica(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    response_of(done, &client, format_args!("move {what}"))?;
+    response_of_change(done, &client, format_args!("move {what}"))?;
     warn(warning);
     if dry_run {
         return Ok(output.prose(format_args!("{what} can be moved"))?);

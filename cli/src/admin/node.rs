@@ -104,13 +104,10 @@ pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
 async fn may_stop(client: &Client, name: &str, format: Format, output: &mut Output) -> anyhow::Result<u8> {
     let (nodes, regions) = tokio::try_join!(topology::nodes(client), topology::regions(client))?;
     let node = find(&nodes, name)?;
-    let Some(obstacle) = node.obstacle_to_stop.clone() else {
-        anyhow::bail!("the catalog's servers need a newer version of AFDG to tell that");
-    };
     // The catalog lets such a node stop, because no wait would help.
     let alone = regions.iter().find(|region| region.replicas == [node.id]);
     let alone = alone.map(|region| format!("it has the only replica of region {}", region.id));
-    let obstacle = Some(obstacle).filter(|why| !why.is_empty()).or(alone);
+    let obstacle = node.obstacle_to_stop.clone().filter(|why| !why.is_empty()).or(alone);
     match (format, &obstacle) {
         (Format::Json, _) => output.json(&json!({"may_stop": obstacle.is_none(), "obstacle": obstacle}))?,
         (Format::Table, None) => {

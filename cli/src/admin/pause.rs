@@ -3,7 +3,7 @@
 use super::check_names;
 use crate::{
     arguments::{ActorArgs, EndpointArgs},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     failure::Usage,
     output::{Output, Table, utc},
 };
@@ -15,7 +15,6 @@ use afdg_proto::{
 };
 use afdg_runtime::process;
 use afdg_types::{AgentRef, Reason, holds::Scope};
-use anyhow::bail;
 use clap::Args;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -127,16 +126,12 @@ async fn change(
     let request = ChangePauseRequest { scope: Some(scope_to_wire(scope)), actor, reason, ..request };
     let client = Client::connect(endpoint).await?;
     let changed = client.cluster().change_pause(request).await;
-    match changed.as_ref().map_err(tonic::Status::code) {
-        Err(Code::Unimplemented) => bail!("can't {action}: the grid's servers need a newer version of AFDG"),
+    if changed.as_ref().is_err_and(|status| matches!(status.code(), Code::NotFound | Code::InvalidArgument)) {
         // Suggests similar names.
-        Err(Code::NotFound | Code::InvalidArgument) => {
-            let method = if let Scope::Method { method, .. } = scope { method.as_str() } else { "" };
-            check_names(&client, "", scope.agent_type(), method).await?;
-        }
-        _ => {}
+        let method = if let Scope::Method { method, .. } = scope { method.as_str() } else { "" };
+        check_names(&client, "", scope.agent_type(), method).await?;
     }
-    response_of(changed.map_err(|status| CallFailure::of_change(&status)), &client, action)
+    response_of_change(changed, &client, action)
 }
 
 /// Adds the latest pauses and quarantined requests to the grid's status.

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change, response_of_read},
     failure::usage,
     output::{Output, Table, grouped, ids},
 };
@@ -29,8 +29,6 @@ const SHIFTS: &str = "Splits and merges: if a chosen replica lacks one, its slot
     node has. If there is none, the region serves nothing, and 'afdg status' names the slots.";
 const OFFSETS_SKIPPED: &str = "New records get much higher offsets than the lost ones. So consumers and groups skip \
     none of them, and producers continue.";
-const OFFSETS_REUSED: &str = "WARNING: new records get the offsets of lost ones, so consumers and groups can skip \
-    them, and idempotent producers can fail. To prevent this, first update all servers and run 'afdg cluster upgrade'.";
 const GROUPS: &str = "Groups: those that these regions store can lose their last commits, seeks and pauses, and then \
     read records again. A group that loses its first commit starts where its consumers' auto.offset.reset says.";
 
@@ -118,8 +116,7 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     for Plan { request, .. } in plans.into_iter().filter(|_| !dry_run) {
         let (id, from) = (request.region, label(&nodes, request.from_node));
         let done = client.cluster().recover_region(RecoverRegionRequest { dry_run: false, ..request }).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        response_of(done, &client, format_args!("recover region {id} from {from}"))?;
+        response_of_change(done, &client, format_args!("recover region {id} from {from}"))?;
         output.prose(format_args!("region {id} continues on {from}"))?;
     }
     if !dry_run {
@@ -138,11 +135,7 @@ async fn accept_lost_slots(
 ) -> anyhow::Result<()> {
     let tried =
         client.cluster().recover_region(RecoverRegionRequest { dry_run: true, ..request.clone() }).await;
-    let planned = response_of(
-        tried.map_err(|status| CallFailure::of_read(&status)),
-        client,
-        format_args!("repair the slots"),
-    )?;
+    let planned = response_of_read(tried, client, "repair the slots")?;
     planned.changes.iter().try_for_each(|change| output.prose(change))?;
     output.prose(TRANSACTIONS)?;
     if request.dry_run {
@@ -151,9 +144,8 @@ async fn accept_lost_slots(
     if !is_sure && !super::is_confirmed("'lost'", "lost")? {
         return usage("not confirmed; nothing was changed");
     }
-    let done =
-        client.cluster().recover_region(request).await.map_err(|status| CallFailure::of_change(&status));
-    let done = response_of(done, client, format_args!("repair the slots"))?;
+    let done = client.cluster().recover_region(request).await;
+    let done = response_of_change(done, client, "repair the slots")?;
     if done.changes != planned.changes {
         output.prose("The cluster has changed meanwhile. This was done:")?;
         done.changes.iter().try_for_each(|change| output.prose(change))?;
@@ -174,13 +166,9 @@ impl Plan {
         may_choose: bool,
     ) -> anyhow::Result<Self> {
         let tried = client.cluster().recover_region(request.clone()).await;
-        let tried = tried.map_err(|status| CallFailure::of_read(&status));
-        let known = response_of(tried, client, format_args!("recover region {}", request.region))?;
-        let live =
-            known.replicas.iter().filter(|replica| may_choose && (replica.is_live || replica.is_newest));
-        // An earlier catalog marks no replica as the newest.
-        if let Some(best) = live.max_by_key(|replica| (replica.is_newest, replica.applied_index)) {
-            request.from_node = best.node;
+        let known = response_of_read(tried, client, format_args!("recover region {}", request.region))?;
+        if may_choose && let Some(newest) = known.replicas.iter().find(|replica| replica.is_newest) {
+            request.from_node = newest.node;
         }
         Ok(Self { request, known })
     }
@@ -248,16 +236,14 @@ fn print_loss(plans: &[Plan], nodes: &[Node], output: &mut Output) -> anyhow::Re
 fn describe_topics(plans: &[Plan]) -> String {
     let topics: BTreeSet<&str> =
         plans.iter().flat_map(|plan| &plan.known.topics).map(String::as_str).collect();
+    if topics.is_empty() {
+        return "Topics: none has a partition in these regions.".to_owned();
+    }
     let mut names = Vec::from_iter(topics.iter().copied().take(TOPICS_NAMED_MAX)).join(", ");
     if topics.len() > TOPICS_NAMED_MAX {
         names += &format!(" and {} more", topics.len() - TOPICS_NAMED_MAX);
     }
-    match (plans.iter().all(|plan| plan.known.skips_offsets), topics.is_empty()) {
-        (true, true) => "Topics: none has a partition in these regions.".to_owned(),
-        (true, false) => format!("Topics: the last records of {names} can be lost. {OFFSETS_SKIPPED}"),
-        // An older catalog names no topics.
-        (false, _) => format!("Topics: the last records in these regions can be lost. {OFFSETS_REUSED}"),
-    }
+    format!("Topics: the last records of {names} can be lost. {OFFSETS_SKIPPED}")
 }
 
 /// Asks the user to type the region's id, or the number of regions if there are several.

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     output::{Output, Table, Tone, bytes, entries, grouped},
 };
 use afdg_proto::pb::admin::{Follower, ListRegionsResponse, Node, Region, TransferLeaderRequest};
@@ -151,8 +151,7 @@ async fn transfer(args: TransferArgs, output: &mut Output) -> anyhow::Result<()>
     let to = find(&nodes, &args.node)?;
     let request = TransferLeaderRequest { region: args.region, to_node: to.id, actor, reason };
     let done = client.cluster().transfer_leader(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    response_of(
+    response_of_change(
         done,
         &client,
         format_args!("transfer the leadership of region {} to {}", args.region, to.name),

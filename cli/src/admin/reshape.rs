@@ -5,13 +5,12 @@
 use super::{members::WaitArgs, shifts, topology};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     failure::{tell_prose, usage},
     output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{ListRegionsResponse, MergeRegionsRequest, Shift, SplitRegionRequest};
-use afdg_types::Feature;
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;
@@ -68,8 +67,7 @@ pub async fn split(SplitArgs { region, options }: SplitArgs, output: &mut Output
     let client = Client::connect(&options.endpoint).await?;
     let regions_per_node = check(&client, [region]).await?;
     let done = client.cluster().split_region(SplitRegionRequest { region, dry_run, actor, reason }).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let done = response_of(done, &client, format_args!("split region {region}"))?;
+    let done = response_of_change(done, &client, format_args!("split region {region}"))?;
     let change =
         Change { region, new_region: Some(done.new_region), shifts: done.shifts, dry_run, regions_per_node };
     change.report(&client, &options.wait, options.output.output, output).await
@@ -85,23 +83,14 @@ pub async fn merge(args: MergeArgs, output: &mut Output) -> anyhow::Result<()> {
     let regions_per_node = check(&client, into.into_iter().chain([region])).await?;
     let request = MergeRegionsRequest { region, into: into.unwrap_or(0), dry_run, actor, reason };
     let done = client.cluster().merge_regions(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let shifts = response_of(done, &client, format_args!("merge region {region}"))?.shifts;
+    let shifts = response_of_change(done, &client, format_args!("merge region {region}"))?.shifts;
     let change = Change { region, new_region: None, shifts, dry_run, regions_per_node };
     change.report(&client, &options.wait, options.output.output, output).await
 }
 
-/// Checks that the regions exist and can be changed, and returns the setting `regions_per_node`. Servers of an earlier
-/// version could not explain their refusal.
+/// Checks that the regions exist, and returns the setting `regions_per_node`.
 async fn check(client: &Client, ids: impl IntoIterator<Item = u64>) -> anyhow::Result<u32> {
     let (status, regions) = tokio::try_join!(topology::status(client), topology::regions(client))?;
-    ensure!(
-        Feature::Shifts.is_in(status.format_version),
-        "splits and merges need format version {needed}, and the cluster has {}: update all servers, \
-         then run 'afdg cluster upgrade'",
-        status.format_version,
-        needed = Feature::Shifts.version()
-    );
     for id in ids {
         topology::find_region(&regions, id)?;
     }

@@ -4,7 +4,7 @@ use super::rule_file;
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     call::fetch_types,
-    client::{CallFailure, Client, response_of, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     failure::usage,
     output::{Output, Table},
 };
@@ -307,9 +307,8 @@ pub(super) async fn send(
     (actor, reason): (String, String),
 ) -> anyhow::Result<Vec<Rule>> {
     let request = ChangeRulesRequest { change: Some(change), actor, reason, identity: String::new() };
-    let changed =
-        client.cluster().change_rules(request).await.map_err(|status| CallFailure::of_change(&status));
-    Ok(response_of(changed, client, "change the access rules")?.rules)
+    let changed = client.cluster().change_rules(request).await;
+    Ok(response_of_change(changed, client, "change the access rules")?.rules)
 }
 
 fn print(rules: &[Rule], format: Format, output: &mut Output) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of_read},
+    client::{Client, response_of_change, response_of_read},
     failure::{Usage, tell, usage},
     output::{Output, Table, grouped, utc},
 };
@@ -269,8 +269,7 @@ async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<u8> {
         let filter = args.of.is_none().then(|| filter.clone());
         let request = CancelSchedulesRequest { schedules, actor, reason, filter, command };
         let done = client.schedules().cancel_schedules(request).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        cancelled += u64::from(crate::client::response_of(done, &client, "cancel schedules")?.cancelled);
+        cancelled += u64::from(response_of_change(done, &client, "cancel schedules")?.cancelled);
     }
     match args.output.output {
         Format::Json => output.json(&json!({"cancelled": cancelled}))?,

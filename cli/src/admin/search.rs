@@ -2,12 +2,12 @@
 
 use super::{
     check_names,
-    gaps::{response_of_new, tell_more},
+    gaps::tell_more,
     listing::{Listing, limit_of, page_size_for},
 };
 use crate::{
     arguments::Format,
-    client::Client,
+    client::{Client, response_of_read},
     failure::{tell, usage},
     output::{Output, Table, bytes, grouped},
 };
@@ -156,7 +156,7 @@ impl Search<'_> {
     async fn next_page(&mut self) -> anyhow::Result<Option<Vec<FoundAgent>>> {
         let send = async |request| self.client.agents().search_agents(request).await;
         let Some(page) = self.listing.next(send).await else { return Ok(None) };
-        let page = response_of_new(page, self.client, "search agents")?;
+        let page = response_of_read(page, self.client, "search agents")?;
         self.tally.add(&page);
         self.progress.set_message(format!("{} agents checked", grouped(self.tally.checked)));
         Ok(Some(page.agents))

@@ -2,7 +2,6 @@
 
 use crate::output::{bytes, grouped};
 use afdg_proto::pb::admin::{GetStatusResponse, RegionChange, Shift, SlotRange};
-use afdg_types::Feature;
 use serde_json::{Value, json};
 
 /// A cluster with a fixed number of regions gets advice if it has more than this many per node.
@@ -51,11 +50,11 @@ pub fn describe_change(change: &RegionChange) -> String {
     with_obstacle(what, obstacle)
 }
 
-/// Describes a fixed number of regions that is much higher than the nodes need, if the regions can be merged.
+/// Describes a fixed number of regions that is much higher than the nodes need.
 pub fn surplus_of_regions(status: &GetStatusResponse) -> Option<String> {
-    let GetStatusResponse { regions, nodes_known, regions_per_node, format_version, .. } = *status;
-    let can_merge = regions_per_node == 0 && Feature::Shifts.is_in(format_version);
-    (can_merge && nodes_known > 0 && regions > nodes_known.saturating_mul(REGIONS_PER_NODE_MAX))
+    let GetStatusResponse { regions, nodes_known, regions_per_node, .. } = *status;
+    let is_fixed = regions_per_node == 0;
+    (is_fixed && nodes_known > 0 && regions > nodes_known.saturating_mul(REGIONS_PER_NODE_MAX))
         .then(|| format!("{regions} regions need more CPU time per update than one region per node would"))
 }
 
@@ -101,13 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn merging_is_advised_only_where_it_is_possible_and_not_under_way() {
-        let old = GetStatusResponse { regions: 64, nodes_known: 3, format_version: 9, ..Default::default() };
-        assert!(surplus_of_regions(&old).is_some_and(|text| text.starts_with("64 regions")));
+    fn merging_is_advised_only_for_a_fixed_surplus_of_regions() {
+        let many = GetStatusResponse { regions: 64, nodes_known: 3, ..Default::default() };
+        assert!(surplus_of_regions(&many).is_some_and(|text| text.starts_with("64 regions")));
         for other in [
-            GetStatusResponse { format_version: 8, ..old.clone() },
-            GetStatusResponse { regions_per_node: 1, ..old.clone() },
-            GetStatusResponse { nodes_known: 16, ..old.clone() },
+            GetStatusResponse { regions_per_node: 1, ..many.clone() },
+            GetStatusResponse { nodes_known: 16, ..many.clone() },
         ] {
             assert_eq!(surplus_of_regions(&other), None);
         }

@@ -25,7 +25,6 @@ use std::{
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt, process::Command};
-use tonic::Code;
 
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -69,7 +68,7 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
     let known = fetch_types(&client).await?;
     args.types.iter().try_for_each(|name| known.named(name).map(drop))?;
-    let (mut input, mut existing) = (Vec::new(), existing(&client).await?);
+    let (mut input, mut existing) = (Vec::new(), Some(existing(&client).await?));
     // Types are also known while the catalog can't be reached.
     let nodes = topology::nodes(&client).await.unwrap_or_default();
     let mut recent_schemas: Vec<u64> = nodes.into_iter().flat_map(|node| node.recent_schemas).collect();
@@ -107,17 +106,12 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     })
 }
 
-/// Returns the grid's topics and indexes, or `None` if its servers are too old to list them.
-async fn existing(client: &Client) -> anyhow::Result<Option<Existing>> {
+/// Returns the grid's topics and indexes.
+async fn existing(client: &Client) -> anyhow::Result<Existing> {
     let indexes = client.indexes().list_indexes(ListIndexesRequest::default()).await;
-    // An earlier extension takes an unknown service for an agent type, or demands the right to administer.
-    let of_earlier = [Code::Unimplemented, Code::NotFound, Code::PermissionDenied];
-    if indexes.as_ref().is_err_and(|status| of_earlier.contains(&status.code())) {
-        return Ok(None);
-    }
     let indexes = response_of_read(indexes, client, "list the indexes")?.indexes;
     let topics = client.topics_admin().list_topics(ListTopicsRequest {}).await;
-    Ok(Some(Existing { topics: response_of_read(topics, client, "list the topics")?.topics, indexes }))
+    Ok(Existing { topics: response_of_read(topics, client, "list the topics")?.topics, indexes })
 }
 
 async fn check_here(host: Arc<dyn AgentHost>, input: Vec<u8>) -> anyhow::Result<Vec<Report>> {

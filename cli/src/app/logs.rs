@@ -46,7 +46,7 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (client, format) = (Client::connect(&args.endpoint).await?, args.output.output);
     let limit = if args.limit == 0 { LINES_MAX } else { args.limit };
     let mut request = ListLogLinesRequest { app: args.app.clone(), limit, ..Default::default() };
-    // An earlier extension would ignore the filter. The lines of a failed first deployment have no app.
+    // The lines of a failed first deployment have no app.
     let is_known = !show::fetch(&client, &args.app).await?.is_empty();
     let send = async |request| client.messages().list_log_lines(request).await;
     let mut page = ask(&client, (ACTION, Purpose::Read), request.clone(), send).await?;

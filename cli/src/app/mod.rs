@@ -10,8 +10,8 @@ mod show;
 pub use show::fetch;
 
 use crate::{
-    admin::{gaps::response_of_new_service, waiting::Waiting},
-    client::{Client, Purpose},
+    admin::waiting::Waiting,
+    client::{Client, Purpose, response_of},
     output::Output,
 };
 use clap::{Args, Subcommand};
@@ -76,7 +76,7 @@ async fn ask<M, T>(
 ) -> anyhow::Result<T> {
     let mut request = Request::new(message);
     request.set_timeout(REQUEST_TIMEOUT);
-    response_of_new_service(send(request).await, purpose, client, action)
+    response_of(send(request).await, purpose, client, action)
 }
 
 /// Repeats a request that can be repeated, while its errors are temporary.

@@ -5,7 +5,6 @@ use super::{
     app_name, ask,
 };
 use crate::{
-    admin::gaps::is_unknown_type,
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
     output::{Output, Table, Tone, bytes, counted, grouped, utc},
@@ -17,7 +16,6 @@ use afdg_runtime::process;
 use anyhow::ensure;
 use clap::Args;
 use serde_json::{Value, json};
-use tonic::Code;
 
 #[derive(Args, Debug)]
 #[command(after_help = "With -o json, prints one JSON object per line.")]
@@ -107,13 +105,9 @@ pub async fn releases(args: ReleasesArgs, output: &mut Output) -> anyhow::Result
 pub async fn check(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (client, machine) =
         (Client::connect(&args.endpoint).await?, Machine::probe().await.map_err(anyhow::Error::msg)?);
-    // This also runs before the upgrade from servers that know no apps.
-    let listed = client.apps().list_apps(ListAppsRequest::default()).await;
-    let is_earlier =
-        listed.is_err_and(|status| status.code() == Code::Unimplemented || is_unknown_type(&status));
-    let (apps, mut checked, mut unfit) =
-        (if is_earlier { Vec::new() } else { fetch(&client, "").await? }, 0, 0);
-    for name in apps.into_iter().map(|app| app.name) {
+    let mut checked = 0;
+    let mut unfit = 0;
+    for name in fetch(&client, "").await?.into_iter().map(|app| app.name) {
         for release in fetch(&client, &name).await?.into_iter().flat_map(|app| app.releases) {
             checked += 1;
             let fits = async { machine.interpreter_for(&Manifest::decode(&release.manifest)?).await };

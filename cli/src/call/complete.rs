@@ -2,7 +2,6 @@
 
 use super::input;
 use crate::{
-    admin::gaps::is_unknown_type,
     arguments::{EndpointArgs, OutputArgs, actor, duration},
     client::{CallFailure, Client},
     environment,
@@ -83,9 +82,7 @@ async fn send(
     let mut audited = Request::new(CompletePromiseRequest { promise, result, actor, reason });
     audited.set_timeout(timeout);
     let Err(status) = client.messages().complete_promise(audited).await else { return Ok(()) };
-    // The earliest extensions take the service for an agent type.
-    let is_unknown = status.code() == Code::Unimplemented || is_unknown_type(&status);
-    if !is_unknown && ![Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
+    if ![Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
         return Err(status);
     }
     let mut request = Request::new(request);

@@ -136,21 +136,34 @@ fn invalid(error: InvalidSetting) -> anyhow::Error {
     }
 }
 
-/// Returns the response to a request that only reads, or an error for the user. The error says that `action`
-/// failed, as in [`response_of`].
+/// [`response_of`] a request that only reads.
 pub fn response_of_read<T>(
     result: Result<Response<T>, Status>,
     client: &Client,
     action: impl fmt::Display,
 ) -> anyhow::Result<T> {
-    response_of(result.map_err(|status| CallFailure::of_read(&status)), client, action)
+    response_of(result, Purpose::Read, client, action)
+}
+
+/// [`response_of`] a request that changes the grid.
+pub fn response_of_change<T>(
+    result: Result<Response<T>, Status>,
+    client: &Client,
+    action: impl fmt::Display,
+) -> anyhow::Result<T> {
+    response_of(result, Purpose::Change, client, action)
 }
 
 /// Returns the response to a request, or an error for the user: "can't {action} at http://...".
 pub fn response_of<T>(
-    result: Result<Response<T>, CallFailure>,
+    result: Result<Response<T>, Status>,
+    purpose: Purpose,
     client: &Client,
     action: impl fmt::Display,
 ) -> anyhow::Result<T> {
-    result.map(Response::into_inner).with_context(|| format!("can't {action} at {}", client.endpoint()))
+    let result = result.map(Response::into_inner).map_err(|status| match purpose {
+        Purpose::Read => CallFailure::of_read(&status),
+        Purpose::Message | Purpose::Change => CallFailure::of_change(&status),
+    });
+    result.with_context(|| format!("can't {action} at {}", client.endpoint()))
 }

@@ -18,7 +18,7 @@ use afdg_agent::{
 use afdg_proto::pb::admin::{
     AgentType, EntityPart, ReadAgentsRequest, ReadAgentsResponse, data_client::DataClient,
 };
-use afdg_types::{Reason, SLOTS, limits::FRAME_BYTES_MAX};
+use afdg_types::{SLOTS, limits::FRAME_BYTES_MAX};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -94,13 +94,8 @@ async fn fetch(
     request: ReadAgentsRequest,
 ) -> anyhow::Result<(usize, ReadAgentsResponse)> {
     let client = || DataClient::new(grid.client.identified()).max_decoding_message_size(FRAME_BYTES_MAX);
-    match grid.ask_for_page(&request, async |request| client().read_agents(request).await).await {
-        Ok(page) => Ok((lane, page)),
-        Err(failure) if failure.reason == Reason::UnknownMethod.as_str() => {
-            bail!("can't read {table}: the grid's servers need a newer version of AFDG")
-        }
-        Err(failure) => Err(anyhow::Error::from(failure).context(format!("can't read {table}"))),
-    }
+    let page = grid.ask_for_page(&request, async |request| client().read_agents(request).await).await;
+    Ok((lane, page.with_context(|| format!("can't read {table}"))?))
 }
 
 /// The agent whose parts are arriving.

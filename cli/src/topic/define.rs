@@ -7,7 +7,6 @@ use super::{
     show,
 };
 use crate::{
-    admin::topology,
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
     failure::{tell_prose, usage},
@@ -17,8 +16,8 @@ use afdg_proto::pb::admin::{
     Cleanup, CreateTopicRequest, DeleteTopicRequest, Topic, TopicLimits, TopicOptions, UpdateTopicRequest,
 };
 use afdg_runtime::{Entropy, SystemEntropy};
-use afdg_types::{Feature, topics::TOPIC_PARTITIONS_MAX};
-use anyhow::{Context, ensure};
+use afdg_types::topics::TOPIC_PARTITIONS_MAX;
+use anyhow::Context;
 use clap::Args;
 
 #[derive(Args, Debug)]
@@ -101,9 +100,6 @@ pub async fn create(args: CreateArgs, output: &mut Output) -> anyhow::Result<()>
         request_id: SystemEntropy.random_u64(),
     };
     let client = Client::connect(&args.endpoint).await?;
-    if options.is_some() {
-        check_version(&client).await?;
-    }
     let created =
         retry(Purpose::Change, &request, async |request| client.topics_admin().create_topic(request).await);
     print(created.await.context("can't create the topic")?.topic, args.output, output)
@@ -120,9 +116,6 @@ pub async fn update(args: UpdateArgs, output: &mut Output) -> anyhow::Result<()>
     let grows = old.as_ref().is_some_and(|old| args.partitions > Some(old.partitions));
     let (limits, options) =
         changes(args.changes, old.is_some_and(|old| !options::of(&old).cleanup.deletes()));
-    if options.is_some() || args.partitions.is_some() {
-        check_version(&client).await?;
-    }
     let partitions = args.partitions.unwrap_or(0);
     let request =
         UpdateTopicRequest { name: args.topic, limits: Some(limits), actor, reason, options, partitions };
@@ -151,18 +144,6 @@ fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Opti
         options.append_times = Some(false);
     }
     (limits, Some(options).filter(|options| *options != TopicOptions::default()))
-}
-
-/// Checks that the cluster knows options and added partitions. An extension of an earlier version would ignore them.
-async fn check_version(client: &Client) -> anyhow::Result<()> {
-    let version = topology::status(client).await?.format_version;
-    ensure!(
-        Feature::TopicOptions.is_in(version),
-        "options of topics and added partitions need format version {needed}, and the cluster has \
-         {version}: update all servers, then run 'afdg cluster upgrade'",
-        needed = Feature::TopicOptions.version()
-    );
-    Ok(())
 }
 
 pub async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<()> {

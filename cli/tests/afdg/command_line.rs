@@ -142,12 +142,8 @@ fn an_argument_that_cannot_be_is_told_with_what_can() {
     }
     let cases: &[(&[&str], &[&str])] = &[
         (&["dead-letter", "retry"], &["--reason <TEXT>"]),
-        (&["dead-letter", "drop", "--dry-run"], &["nothing is selected", "--agent"]),
-        (&["dead-letter", "drop", "--because", "x"], &["nothing is selected"]),
-        (
-            &["dead-letter", "drop", "--all", "--reason", "OVERLOADED", "--because", "x"],
-            &["--error or --all"],
-        ),
+        (&["dead-letter", "drop", "--dry-run"], &["--agent <AGENT>", "--all"]),
+        (&["dead-letter", "drop", "--dry-run", "--agent", ""], &["nothing is selected", "--agent"]),
         (&["dead-letter", "drop", "--all", "--reason", " "], &["--reason is empty"]),
         (&["dead-letter", "drop", "--all", "--reason", "HANDLER_PANICKED"], &["use --error"]),
         (&["dead-letter", "drop", "--all", "--dry-run", "--reason", "OVERLOADED"], &["use --error"]),

@@ -11,7 +11,7 @@ use crate::{
 };
 use afdg_proto::pb::admin::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, Row};
 use afdg_region_machine::table::backup_row::BackupRow;
-use afdg_types::{Feature, Slot, definitions::Definitions, limits::FORMAT_VERSION};
+use afdg_types::{Slot, definitions::Definitions, limits::FORMAT_VERSION};
 use catalog::CatalogChanges;
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use targets::Targets;
@@ -106,12 +106,10 @@ async fn begin(
     dry_run: bool,
 ) -> Result<BeginRestoreResponse, Error> {
     let Actor { actor, reason } = actor.clone();
-    let needed = if manifest.is_partial() { Feature::PartialBackups.version() } else { 0 };
-    let (time_ms, format_version) = (manifest.snapshot.time_ms, manifest.snapshot.format_version.max(needed));
     let request = BeginRestoreRequest {
         backup: manifest.id.clone(),
-        time_ms,
-        format_version,
+        time_ms: manifest.snapshot.time_ms,
+        format_version: manifest.snapshot.format_version,
         dry_run,
         actor,
         reason,
@@ -119,13 +117,7 @@ async fn begin(
         definitions: manifest.snapshot.definitions.clone(),
         apps: manifest.snapshot.apps.clone(),
     };
-    let begun = grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await?;
-    // The nodes would declare the subscriptions anew, and deliver all records a second time.
-    if !begun.knows_definitions && !manifest.snapshot.definitions.is_empty() {
-        let text = "the extension is too old to restore subscriptions and indexes; update all extensions";
-        return Err(Error::Invalid(text.to_owned()));
-    }
-    Ok(begun)
+    grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await
 }
 
 async fn verify_region(repository: &Repository, manifest: &Manifest, parts: &[Part]) -> Result<(), Error> {

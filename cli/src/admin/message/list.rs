@@ -8,11 +8,11 @@ use crate::{
     admin::{
         check_names,
         dead_letter::shortened,
-        gaps::{Gaps, is_unknown_type, response_of_new_service, tell_more},
+        gaps::{Gaps, is_unknown_type, tell_more},
         listing::{limit_of, page_size_for},
     },
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_read},
     output::{Output, Table, counted},
 };
 use afdg_client::internal::{Page, PageRequest, Pages};
@@ -120,8 +120,8 @@ pub async fn fetch<Q: PageRequest<Page: Page<Item = MessageSummary>>>(
         if page.as_ref().is_err_and(is_unknown_type) {
             check_names(client, agent, agent_type, "").await?;
         }
-        let page = response_of_new_service(page.map(Response::new), Purpose::Read, client, "list messages")?;
-        gaps.add(page.silent_regions(), &[]);
+        let page = response_of_read(page.map(Response::new), client, "list messages")?;
+        gaps.add(page.silent_regions());
         messages.extend(page.into_items());
     }
     Ok((messages, gaps))

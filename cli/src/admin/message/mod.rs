@@ -9,9 +9,8 @@ mod save;
 mod summary;
 mod timeline;
 
-use super::gaps::response_of_new_service;
 use crate::{
-    client::{Client, Purpose},
+    client::{Client, response_of_read},
     failure::Usage,
     output::Output,
 };
@@ -69,7 +68,7 @@ pub(super) fn id_field(id: &str) -> anyhow::Result<String> {
 /// Returns one message. Without an agent, all regions are searched.
 async fn fetch(client: &Client, request: DescribeMessageRequest) -> anyhow::Result<DescribeMessageResponse> {
     let found = client.messages().describe_message(request).await;
-    response_of_new_service(found, Purpose::Read, client, "find the message")
+    response_of_read(found, client, "find the message")
 }
 
 #[cfg(test)]

@@ -2,9 +2,8 @@
 
 use super::{agent_field, commands::shell_word, fetch, id_field, list, summary::state_name};
 use crate::{
-    admin::gaps::response_of_new_service,
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_change},
     failure::{tell, usage},
     output::Output,
 };
@@ -59,7 +58,7 @@ pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
     }
     let request = RetryMessageRequest { agent: message.agent, message_id, actor, reason };
     let done = client.messages().retry_message(request).await;
-    response_of_new_service(done, Purpose::Change, &client, "retry the message")?;
+    response_of_change(done, &client, "retry the message")?;
     match args.output.output {
         Format::Json => output.json(&json!({"retried": 1}))?,
         Format::Table => output.line("1 retried")?,

@@ -2,9 +2,8 @@
 
 use super::{agent_field, id_field};
 use crate::{
-    admin::gaps::response_of_new_service,
     arguments::EndpointArgs,
-    client::{Client, Purpose},
+    client::{Client, response_of_read},
     output::Output,
 };
 use afdg_proto::pb::admin::SaveMessageRequest;
@@ -32,7 +31,7 @@ pub async fn run(args: SaveArgs, output: &mut Output) -> anyhow::Result<u8> {
         SaveMessageRequest { message_id: id_field(&args.id)?, agent: agent_field(args.agent.as_deref())? };
     let client = Client::connect(&args.endpoint).await?;
     let saved = client.messages().save_message(request).await;
-    let saved = response_of_new_service(saved, Purpose::Read, &client, "save the message")?;
+    let saved = response_of_read(saved, &client, "save the message")?;
     saved.text.lines().try_for_each(|line| output.line(line))?;
     Ok(process::EXIT_OK)
 }

@@ -2,9 +2,8 @@
 
 use super::{Target, order::warn_if_grown};
 use crate::{
-    admin::gaps::response_of_new_service,
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
-    client::{Client, Purpose},
+    client::{Client, Purpose, response_of, response_of_change},
     failure::tell,
     output::{Output, Table, grouped},
 };
@@ -60,9 +59,7 @@ pub async fn pause(args: PauseArgs, pause: bool, output: &mut Output) -> anyhow:
     let request = PauseSubscriptionsRequest { r#type: agent_type.clone(), topic, pause, actor, reason };
     let (action, state) = if pause { ("pause", "paused") } else { ("resume", "resumed") };
     let done = client.subscriptions().pause_subscriptions(request).await;
-    let topics =
-        response_of_new_service(done, Purpose::Change, &client, &format!("{action} the subscription"))?
-            .topics;
+    let topics = response_of_change(done, &client, &format!("{action} the subscription"))?.topics;
     if format == Format::Json {
         return Ok(output.json(&json!({"type": agent_type, "topics": topics, "paused": pause}))?);
     }
@@ -87,7 +84,7 @@ pub async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
         SeekSubscriptionRequest { r#type: agent_type.clone(), topic, partition, to, dry_run, actor, reason };
     let purpose = if dry_run { Purpose::Read } else { Purpose::Change };
     let done = client.subscriptions().seek_subscription(request).await;
-    let done = response_of_new_service(done, purpose, &client, "seek")?;
+    let done = response_of(done, purpose, &client, "seek")?;
     warn_if_grown(&client, &[&done.topic]).await;
     if format == Format::Json {
         let offsets = done.partitions.iter().map(|SoughtPartition { partition, old_offset, new_offset, lag }| {
@@ -116,7 +113,7 @@ pub async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<()>
     let request =
         DeleteSubscriptionRequest { r#type: agent_type.clone(), topic: topic.clone(), actor, reason };
     let done = client.subscriptions().delete_subscription(request).await;
-    response_of_new_service(done, Purpose::Change, &client, "delete the subscription")?;
+    response_of_change(done, &client, "delete the subscription")?;
     match format {
         Format::Json => output.json(&json!({"type": agent_type, "topic": topic, "state": "deleted"}))?,
         Format::Table => {

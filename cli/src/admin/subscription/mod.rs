@@ -5,10 +5,9 @@ mod order;
 mod rebuild;
 mod show;
 
-use super::gaps::response_of_new_service;
 use crate::{
     arguments::{EndpointArgs, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_read},
     output::Output,
 };
 use afdg_proto::pb::admin::{ListSubscriptionsRequest, Subscription};
@@ -109,5 +108,5 @@ pub async fn fetch(
     request: impl IntoRequest<ListSubscriptionsRequest>,
 ) -> anyhow::Result<Vec<Subscription>> {
     let listed = client.subscriptions().list_subscriptions(request).await;
-    Ok(response_of_new_service(listed, Purpose::Read, client, "list subscriptions")?.subscriptions)
+    Ok(response_of_read(listed, client, "list subscriptions")?.subscriptions)
 }

@@ -9,13 +9,12 @@ use crate::{
         bulk_command,
         dead_letter::{self, Kind},
         deletion::Selection,
-        gaps::response_of_new_service,
         is_confirmed,
         waiting::{NoWaitArgs, Waiting},
     },
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::fetch_types,
-    client::{CallFailure, Client, Purpose, response_of},
+    client::{Client, Purpose, response_of, response_of_change, response_of_read},
     failure::{tell, tell_prose, usage},
     output::{Output, counted, grouped},
     sql::Grid,
@@ -90,7 +89,7 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     let mut rebuild =
         Rebuild { client, agent_type, actor, reason, republish, timeout: wait.timeout, generation: 0 };
     let mut plan = rebuild.request(true).await?;
-    tell_prose(warning(&rebuild.agent_type, &plan, republish));
+    tell_prose(warning(&rebuild.agent_type, &plan));
     rebuild.warn_of_others(&plan).await?;
     rebuild.check_losses(&plan.topics, accept_lost_records).await?;
     Box::pin(check_order(&endpoint, &plan.topics, accept_reordering)).await?;
@@ -125,17 +124,12 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse, republish: bool) -> String {
-    let repeats = match (plan.is_quiet, republish) {
-        (true, _) => {
-            "For records that were delivered before, the handlers publish nothing, and send only to agents of the type. \
-             They repeat their calls, actions and timers."
-        }
-        (false, true) => "The handlers repeat their sends, calls, publications and actions.",
-        (false, false) => {
-            "The handlers repeat their sends, calls, publications and actions. After 'afdg cluster upgrade', they would not \
-             send or publish again."
-        }
+fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse) -> String {
+    let repeats = if plan.is_quiet {
+        "For records that were delivered before, the handlers publish nothing, and send only to agents of the type. \
+         They repeat their calls, actions and timers."
+    } else {
+        "The handlers repeat their sends, calls, publications and actions."
     };
     format!(
         "A rebuild deletes ALL data of {agent_type}, also data that no record has written, with the agents' schedules \
@@ -236,7 +230,7 @@ impl Rebuild {
         for topic in topics {
             let request = DescribeTopicRequest { name: topic.clone() };
             let found = self.client.topics_admin().describe_topic(request).await;
-            let found = response_of_new_service(found, Purpose::Read, &self.client, "look up the topic")?;
+            let found = response_of_read(found, &self.client, "look up the topic")?;
             lines.extend(losses(topic, &found.partitions)?);
         }
         if lines.is_empty() {
@@ -261,7 +255,7 @@ impl Rebuild {
         };
         let purpose = if dry_run { Purpose::Read } else { Purpose::Change };
         let done = self.client.subscriptions().rebuild_subscriptions(request).await;
-        response_of_new_service(done, purpose, &self.client, "rebuild the type")
+        response_of(done, purpose, &self.client, "rebuild the type")
     }
 
     /// Returns the numbers of dropped dead letters and of deleted agents.
@@ -362,8 +356,7 @@ impl Rebuild {
             command: Some(command),
         };
         let done = self.client.agents().delete_agents(request).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        let done = response_of(done, &self.client, "delete agents")?;
+        let done = response_of_change(done, &self.client, "delete agents")?;
         if let Some(failed) = done.failures.first() {
             bail!("{} may not be deleted: {}", failed.agent, failed.error);
         }

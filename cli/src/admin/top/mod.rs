@@ -3,14 +3,10 @@
 mod screen;
 mod view;
 
-use super::{
-    check_names,
-    gaps::{Gaps, response_of_new},
-    topology,
-};
+use super::{check_names, gaps::Gaps, topology};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs, duration},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of_read},
     output::Output,
 };
 use afdg_proto::pb::admin::GetActivityRequest;
@@ -120,7 +116,7 @@ async fn fetch(client: &Client, args: &TopArgs) -> anyhow::Result<Snapshot> {
         tokio::join!(agents.get_activity(request), timeout(NODES_TIMEOUT, topology::nodes(client)));
     Ok(Snapshot {
         at_ms: SystemClock.now_ms(),
-        activity: response_of_new(activity, client, "read the activity")?,
+        activity: response_of_read(activity, client, "read the activity")?,
         nodes: nodes.ok().and_then(Result::ok),
         failure: None,
     })

@@ -186,7 +186,6 @@ mod tests {
             agents: vec![AgentActivity::default(); 50],
             errors: vec![HandledMessage { reason: "\x1b[2J".to_owned(), ..Default::default() }; 50],
             silent_regions: vec![7, 8],
-            outdated_regions: vec![8],
             ..Default::default()
         };
         let (nodes, failure) = (Some((1..=30).map(node).collect()), Some("refused".to_owned()));
@@ -199,7 +198,7 @@ mod tests {
                 (height - 3..=height).contains(&frame.lines().count()) && !frame.contains('\x1b'),
                 "{frame}"
             );
-            for part in ["NOT UP TO DATE", "region 7 did not", "region 8 need", "node-30", "RECENT ERRORS"] {
+            for part in ["NOT UP TO DATE", "regions 7,8 did not", "node-30", "RECENT ERRORS"] {
                 assert!(frame.contains(part), "{part}: {frame}");
             }
             assert!(frame.contains("there are more regions, agents, errors"), "{frame}");

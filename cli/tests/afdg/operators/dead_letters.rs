@@ -35,18 +35,16 @@ async fn who_asks_for_a_message_that_was_given_up_is_told_so() -> Result<()> {
     let (code, shown) = afdg.run(&["dead-letter", "show", &name]).await?;
     ensure!(code == 0 && shown.contains(id), "{shown}");
 
-    // The options of the first release.
     for command in [&["list"][..], &["retry", "--dry-run"], &["drop", "--dry-run", "--agent", BOX]] {
-        let with = |code| [&["dead-letter"], command, &["--reason", code]].concat();
+        let with = |code| [&["dead-letter"], command, &["--error", code]].concat();
         afdg.fails_with(&with("NOT_NOW"), 0, &[&name]).await?;
         afdg.fails_with(&with("OVERLOADED"), 0, &["none found"]).await?;
     }
-    let drop_others =
-        ["dead-letter", "drop", "--agent", BOX, "--reason", "OVERLOADED", "--because", "a test"];
+    let drop_others = ["dead-letter", "drop", "--agent", BOX, "--error", "OVERLOADED", "--reason", "a test"];
     afdg.fails_with(&drop_others, 0, &["0 dropped"]).await?;
-    let retry = ["dead-letter", "retry", "--reason", "NOT_NOW", "--because", "an earlier script"];
+    let retry = ["dead-letter", "retry", "--error", "NOT_NOW", "--reason", "its time has come"];
     afdg.fails_with(&retry, 0, &["1 retried"]).await?;
-    afdg.fails_with(&["audit", "list", "-o", "json"], 0, &["an earlier script"]).await?;
+    afdg.fails_with(&["audit", "list", "-o", "json"], 0, &["its time has come"]).await?;
     afdg.fails_with(&by_key, 1, &given_up).await?;
     let name = afdg.json(&["dead-letter", "list"]).await?[0]["name"].as_str().unwrap_or_default().to_owned();
 
