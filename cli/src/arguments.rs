@@ -53,6 +53,15 @@ pub struct OutputArgs {
     pub output: Format,
 }
 
+/// The arguments of a listing without filters.
+#[derive(Args, Clone, Debug)]
+pub struct ListArgs {
+    #[command(flatten)]
+    pub endpoint: EndpointArgs,
+    #[command(flatten)]
+    pub output: OutputArgs,
+}
+
 /// Actor and reason of a change, for the audit log.
 #[derive(Args, Clone, Debug)]
 pub struct ActorArgs {

@@ -1,14 +1,12 @@
 //! Output about running turns, the calls that they wait for, and waiting messages.
 
-use super::gaps::tell_more;
+use super::listing::{Found, Listing, only_first};
 use crate::{
     arguments::Format,
-    failure::tell,
     output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{
-    BlockedAgent, FailingSend, InspectAgentResponse, ListBlockedAgentsResponse, OpenPromise, QueuedMessage,
-    RunningTurn, WaitedCall,
+    BlockedAgent, FailingSend, InspectAgentResponse, OpenPromise, QueuedMessage, RunningTurn, WaitedCall,
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -30,57 +28,43 @@ pub fn add_fields(found: &InspectAgentResponse, fields: &mut Table) {
 
 /// Prints the calls that the turn waits for, and the messages that wait for their turn.
 pub fn print_waits(found: &InspectAgentResponse, output: &mut Output) -> anyhow::Result<()> {
-    if let Some(turn) = found.turn.as_ref().filter(|turn| turn.calls_count > 0) {
-        let mut table = Table::new(&["WAITS FOR", "METHOD", "#FOR", "MESSAGE ID"]);
-        for call in &turn.calls {
-            table.row([
-                call.callee.clone(),
-                call.method.clone(),
-                span(call.waiting_ms),
-                call.message_id.clone(),
-            ]);
-        }
-        output.line("")?;
-        output.table(&table)?;
+    if let Some(turn) = &found.turn {
+        let calls = Table::of(&turn.calls)
+            .column("WAITS FOR", |call| &call.callee)
+            .column("METHOD", |call| &call.method)
+            .column("#FOR", |call| span(call.waiting_ms))
+            .column("MESSAGE ID", |call| &call.message_id)
+            .build();
+        output.section(&calls)?;
         say_more(turn.calls_count as usize, turn.calls.len(), output)?;
     }
     if !found.next.is_empty() {
-        output.line("")?;
-        print_messages(&found.next, "NEXT", output)?;
+        output.section(&messages_table(&found.next, "NEXT"))?;
         say_more(found.waiting.saturating_sub(found.held) as usize, found.next.len(), output)?;
     }
     Ok(())
 }
 
-/// Prints messages. `title` is the heading of their methods.
-pub fn print_messages(
-    messages: &[QueuedMessage],
-    title: &'static str,
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let mut table = Table::new(&[title, "FROM", "AS", "MESSAGE ID"]);
-    for message in messages {
-        let kind = if message.sent { "send" } else { "call" };
-        let from = sender(&message.sender).to_owned();
-        table.row([message.method.clone(), from, kind.to_owned(), message.message_id.clone()]);
-    }
-    Ok(output.table(&table)?)
+/// Returns a table of messages. `title` is the heading of their methods.
+pub fn messages_table(messages: &[QueuedMessage], title: &str) -> Table {
+    Table::of(messages)
+        .column(title, |message| &message.method)
+        .column("FROM", |message| sender(&message.sender))
+        .column("AS", |message| if message.sent { "send" } else { "call" })
+        .column("MESSAGE ID", |message| &message.message_id)
+        .build()
 }
 
-/// Prints sends to and from the agent that have failed and are tried again.
-pub fn print_failing(found: &InspectAgentResponse, output: &mut Output) -> anyhow::Result<()> {
-    if found.failing.is_empty() {
-        return Ok(());
-    }
-    let mut table = Table::new(&["FAILING", "FROM", "TO", "#ATTEMPTS", "NEXT", "ERROR"]);
-    for send in &found.failing {
-        let next = if send.due_ms == 0 { "now".to_owned() } else { utc(send.due_ms) };
-        let (from, to) = (sender(&send.sender).to_owned(), send.receiver.clone());
-        let error = format!("{}: {}", send.reason, send.error);
-        table.row([send.method.clone(), from, to, grouped(send.attempts.into()), next, error]);
-    }
-    output.line("")?;
-    Ok(output.table(&table)?)
+/// Returns a table of sends that have failed and are tried again.
+pub fn failing_table(sends: &[FailingSend]) -> Table {
+    Table::of(sends)
+        .column("FAILING", |send| &send.method)
+        .column("FROM", |send| sender(&send.sender))
+        .column("TO", |send| &send.receiver)
+        .column("#ATTEMPTS", |send| grouped(send.attempts.into()))
+        .column("NEXT", |send| if send.due_ms == 0 { "now".to_owned() } else { utc(send.due_ms) })
+        .column("ERROR", |send| format!("{}: {}", send.reason, send.error))
+        .build()
 }
 
 /// Prints the promises that can be completed.
@@ -97,8 +81,7 @@ pub fn print_promises(found: &InspectAgentResponse, output: &mut Output) -> anyh
             let deadline = if *until_ms == 0 { "no deadline yet".to_owned() } else { utc(*until_ms) };
             fields.field("times out", deadline);
         }
-        output.line("")?;
-        output.table(&fields)?;
+        output.section(&fields)?;
     }
     Ok(())
 }
@@ -126,49 +109,37 @@ fn say_more(all: usize, shown: usize, output: &mut Output) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Prints agents that wait for other agents.
+/// Prints agents that wait for other agents, and returns the exit code.
 pub fn print_blocked(
-    found: &ListBlockedAgentsResponse,
+    found: Found<BlockedAgent>,
     min: Duration,
     format: Format,
     output: &mut Output,
-) -> anyhow::Result<()> {
-    match format {
-        Format::Json => output.json(&json!({
-            "agents": found.agents.iter().map(blocked_as_json).collect::<Vec<_>>(),
-            "more": found.more, "silent_regions": found.silent_regions,
-        }))?,
-        Format::Table if found.agents.is_empty() => output.line(format_args!(
-            "no agent has waited for another agent for {}",
-            span(min.as_millis() as u64)
-        ))?,
-        Format::Table => {
-            let mut table =
-                Table::new(&["AGENT", "TURN", "WAITS FOR", "METHOD", "#FOR", "#BEHIND", "WHICH WAITS FOR"]);
-            for agent in &found.agents {
-                let turn = agent.turn.clone().unwrap_or_default();
-                let call = turn.calls.first().cloned().unwrap_or_default();
-                let others = turn.calls_count.saturating_sub(1);
-                let others = if others > 0 { format!(" (and {others} more)") } else { String::new() };
-                table.row([
-                    agent.agent.clone(),
-                    turn.method,
-                    call.callee + &others,
-                    call.method,
-                    span(call.waiting_ms),
-                    grouped(agent.behind.into()),
-                    agent.chain.get(2..).unwrap_or_default().join(" -> "),
-                ]);
-            }
-            output.table(&table)?;
-        }
-    }
-    if !found.next_page_token.is_empty() {
-        tell_more(found.agents.len());
-    } else if found.more {
-        tell("not all agents are shown; select fewer with --type or --min");
-    }
-    Ok(())
+) -> anyhow::Result<u8> {
+    let nobody = format!("no agent has waited for another agent for {}", span(min.as_millis() as u64));
+    Listing::array(&blocked_table, &blocked_as_json)
+        .in_field("agents")
+        .when_empty(&nobody)
+        // A region reports only so many agents, so a higher limit may not help.
+        .when_cut(|shown| format!("{}, or select fewer with --type or --min", only_first(shown)))
+        .print(found, format, output)
+}
+
+fn blocked_table(agents: &[BlockedAgent]) -> Table {
+    let turn = |agent: &BlockedAgent| agent.turn.clone().unwrap_or_default();
+    let call = |agent| turn(agent).calls.into_iter().next().unwrap_or_default();
+    Table::of(agents)
+        .column("AGENT", |agent| &agent.agent)
+        .column("TURN", |agent| turn(agent).method)
+        .column("WAITS FOR", |agent| match turn(agent).calls_count {
+            0 | 1 => call(agent).callee,
+            count => format!("{} (and {} more)", call(agent).callee, count - 1),
+        })
+        .column("METHOD", |agent| call(agent).method)
+        .column("#FOR", |agent| span(call(agent).waiting_ms))
+        .column("#BEHIND", |agent| grouped(agent.behind.into()))
+        .column("WHICH WAITS FOR", |agent| agent.chain.get(2..).unwrap_or_default().join(" -> "))
+        .build()
 }
 
 fn sender(agent: &str) -> &str {
@@ -292,19 +263,20 @@ and 10 more; see --messages
             behind: 1_000,
             chain: ["a", "b", "c", "d"].map(|key| format!("bank.v1.Account/{key}")).to_vec(),
         };
-        let found = ListBlockedAgentsResponse { agents: vec![agent], ..Default::default() };
-        let min = Duration::from_secs(1);
-        let text = printed(|output| print_blocked(&found, min, Format::Table, output));
+        let shown = |agents: Vec<_>, format| {
+            printed(|output| print_blocked(agents.into(), Duration::from_secs(1), format, output).map(drop))
+        };
+        let text = shown(vec![agent.clone()], Format::Table);
         let expected = "\
 AGENT              TURN      WAITS FOR                       METHOD     FOR  BEHIND  WHICH WAITS FOR
 bank.v1.Account/a  Transfer  bank.v1.Account/b (and 1 more)  Deposit  2.0 s   1,000  bank.v1.Account/c -> bank.v1.Account/d
 ";
         assert_eq!(text, expected);
-        let json = printed(|output| print_blocked(&found, min, Format::Json, output));
+        let json = shown(vec![agent], Format::Json);
         let json: Value = serde_json::from_str(&json).unwrap();
         assert_eq!(json["agents"][0]["chain"][3], "bank.v1.Account/d");
         assert_eq!(json["agents"][0]["turn"]["calls"][0]["waiting_ms"], 2_000);
-        let nobody = printed(|output| print_blocked(&Default::default(), min, Format::Table, output));
+        let nobody = shown(Vec::new(), Format::Table);
         assert_eq!(nobody, "no agent has waited for another agent for 1.0 s\n");
     }
 }

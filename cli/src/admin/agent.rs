@@ -3,11 +3,10 @@
 use super::{
     activity, bulk_command, check_names, count,
     deletion::Selection,
-    events, export,
-    gaps::{Gaps, tell_more},
-    history, inspect,
-    listing::{Listing, limit_of, page_size_for},
+    events, export, history, inspect,
+    listing::{Found, limit_of, only_first},
     logs,
+    pager::{Pager, page_size_for},
     pause::{self, AgentScope, PauseArgs, ResumeArgs},
     search,
 };
@@ -18,8 +17,7 @@ use crate::{
     output::{Output, grouped},
 };
 use afdg_proto::pb::admin::{
-    CancelMessagesRequest, DeleteAgentsRequest, ListAgentsRequest, ListBlockedAgentsRequest,
-    ListBlockedAgentsResponse,
+    BlockedAgent, CancelMessagesRequest, DeleteAgentsRequest, ListAgentsRequest, ListBlockedAgentsRequest,
 };
 use afdg_runtime::process;
 use afdg_types::{
@@ -108,18 +106,7 @@ Examples:
   afdg agent cancel bank.v1.Account/alice --dry-run
   afdg agent cancel bank.v1.Account/alice --reason 'it hangs'
   afdg agent cancel bank.v1.Account/alice --waiting --reason 'sent by mistake'")]
-    Cancel {
-        /// Cancel the messages that wait for their turn, and not the current turn
-        #[arg(long)]
-        waiting: bool,
-        /// Cancel only this message; can be repeated
-        #[arg(long = "message", value_name = "ID", conflicts_with = "waiting")]
-        messages: Vec<String>,
-        #[command(flatten)]
-        change: DryRunArgs,
-        #[command(flatten)]
-        one: OneArgs,
-    },
+    Cancel(CancelArgs),
     /// Stop the handlers of an agent from running
     #[command(after_help = pause::PAUSE_HELP)]
     Pause(PauseArgs<AgentScope>),
@@ -149,7 +136,15 @@ Examples:
 }
 
 #[derive(Args, Debug)]
-struct OneArgs {
+struct CancelArgs {
+    /// Cancel the messages that wait for their turn, and not the current turn
+    #[arg(long)]
+    waiting: bool,
+    /// Cancel only this message; can be repeated
+    #[arg(long = "message", value_name = "ID", conflicts_with = "waiting")]
+    messages: Vec<String>,
+    #[command(flatten)]
+    change: DryRunArgs,
     /// Agent type and key, such as bank.v1.Account/alice
     #[arg(value_name = "TYPE/KEY")]
     agent: String,
@@ -197,15 +192,12 @@ pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
             let request =
                 ListBlockedAgentsRequest { r#type: agent_type.clone(), waiting_ms_min, ..Default::default() };
             let found = blocked(&client, request, limit).await?;
-            if found.agents.is_empty() {
+            if found.items.is_empty() {
                 check_names(&client, "", &agent_type, "").await?;
             }
-            activity::print_blocked(&found, min, format, output)?;
-            return Gaps { silent: found.silent_regions }.check();
+            return activity::print_blocked(found, min, format, output);
         }
-        AgentCommand::Cancel { waiting, messages, change, one } => {
-            cancel((waiting, messages), change, &one, output).await?;
-        }
+        AgentCommand::Cancel(args) => cancel(args, output).await?,
         AgentCommand::Pause(args) => return pause::pause(args, output).await,
         AgentCommand::Resume(args) => return pause::resume(args, output).await,
         AgentCommand::Delete(args) => return delete(args, output).await,
@@ -223,13 +215,13 @@ async fn list(
     output: &mut Output,
 ) -> anyhow::Result<u8> {
     let limit = limit_of(limit);
-    let mut listing = Listing::new(ListAgentsRequest { r#type: agent_type.to_owned(), ..Default::default() });
+    let mut pager = Pager::new(ListAgentsRequest { r#type: agent_type.to_owned(), ..Default::default() });
     let send = async |request, wanted| {
         let page_size = page_size_for(wanted, LIST_AGENTS_MAX as usize);
         client.agents().list_agents(ListAgentsRequest { page_size, ..request }).await
     };
     let mut shown = 0;
-    while let Some(page) = listing.next(|request| send(request, limit - shown)).await {
+    while let Some(page) = pager.next(|request| send(request, limit - shown)).await {
         let page = response_of_read(page, client, "list agents")?;
         let has_more = page.agents.len() > limit - shown;
         for agent in page.agents.iter().take(limit - shown) {
@@ -243,13 +235,13 @@ async fn list(
             check_names(client, "", agent_type, "").await?;
         }
         if has_more && !output.is_closed() {
-            tell_more(shown);
+            tell(only_first(shown));
         }
         if has_more || output.is_closed() {
             break;
         }
     }
-    listing.gaps.check()
+    pager.gaps.check()
 }
 
 /// Returns at most `limit` blocked agents; 0 means all.
@@ -257,48 +249,45 @@ async fn blocked(
     client: &Client,
     request: ListBlockedAgentsRequest,
     limit: usize,
-) -> anyhow::Result<ListBlockedAgentsResponse> {
+) -> anyhow::Result<Found<BlockedAgent>> {
     let limit = limit_of(limit);
-    let mut listing = Listing::new(request);
+    let mut pager = Pager::new(request);
     let send = async |request, wanted: usize| {
         let limit = wanted.min(LIST_BLOCKED_AGENTS_MAX as usize) as u32;
         client.agents().list_blocked_agents(ListBlockedAgentsRequest { limit, ..request }).await
     };
-    let mut found = ListBlockedAgentsResponse::default();
+    let mut found = Found::from(Vec::new());
     let mut names = BTreeSet::new();
-    while found.agents.len() < limit
-        && let Some(page) = listing.next(|request| send(request, limit - found.agents.len())).await
+    while found.items.len() < limit
+        && let Some(page) = pager.next(|request| send(request, limit - found.items.len())).await
     {
         let page = response_of_read(page, client, "list blocked agents")?;
         // An agent can move to the next page between two requests.
-        found.agents.extend(page.agents.into_iter().filter(|found| names.insert(found.agent.clone())));
-        found = ListBlockedAgentsResponse { agents: found.agents, ..page };
+        found.items.extend(page.agents.into_iter().filter(|found| names.insert(found.agent.clone())));
+        found.has_more = page.more;
     }
-    Ok(ListBlockedAgentsResponse { silent_regions: listing.gaps.silent, ..found })
+    Ok(Found { gaps: pager.gaps, ..found })
 }
 
-async fn cancel(
-    (waiting, message_ids): (bool, Vec<String>),
-    change: DryRunArgs,
-    one: &OneArgs,
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let agent: AgentRef = one.agent.parse().map_err(|error| Usage(format!("{error}")))?;
+async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<()> {
+    let CancelArgs { waiting, messages: message_ids, change, .. } = args;
+    let agent: AgentRef = args.agent.parse().map_err(|error| Usage(format!("{error}")))?;
     let dry_run = change.dry_run;
     let (actor, reason) = change.checked()?;
-    let client = Client::connect(&one.endpoint).await?;
+    let client = Client::connect(&args.endpoint).await?;
     let request =
         CancelMessagesRequest { agent: agent.to_string(), waiting, message_ids, dry_run, actor, reason };
     let done = client.agents().cancel_messages(request).await;
     let done = response_of_change(done, &client, format_args!("cancel messages to {agent}"))?;
-    match one.output.output {
+    match args.output.output {
         Format::Json => {
             let messages: Vec<_> = done.messages.iter().map(activity::queued_as_json).collect();
             output.json(&json!({"messages": messages, "more": done.more}))?;
         }
         Format::Table if done.messages.is_empty() => output.line("nothing to cancel")?,
         Format::Table => {
-            activity::print_messages(&done.messages, if dry_run { "METHOD" } else { "CANCELLED" }, output)?
+            let title = if dry_run { "METHOD" } else { "CANCELLED" };
+            output.table(&activity::messages_table(&done.messages, title))?
         }
     }
     if dry_run {
@@ -323,6 +312,7 @@ async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
     };
     let command = if dry_run { None } else { Some(bulk_command(selection.count(&client).await?)) };
     let filter = args.agent_type.as_ref().map(|agent_type| format!("type {agent_type}")).unwrap_or_default();
+    let template = DeleteAgentsRequest { agents: Vec::new(), actor, reason, filter, command };
     let (mut deleted, mut failures) = (0, Vec::new());
     while let Some(agents) = selection.next_batch(&client).await? {
         if dry_run {
@@ -332,11 +322,8 @@ async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
             })?;
             deleted += agents.len() as u64;
         } else if !agents.is_empty() {
-            let (actor, reason, filter) = (actor.clone(), reason.clone(), filter.clone());
-            let done = client
-                .agents()
-                .delete_agents(DeleteAgentsRequest { agents, actor, reason, filter, command })
-                .await;
+            let request = DeleteAgentsRequest { agents, ..template.clone() };
+            let done = client.agents().delete_agents(request).await;
             let done = response_of_change(done, &client, "delete agents")?;
             deleted += u64::from(done.deleted);
             failures.extend(done.failures);

@@ -1,6 +1,7 @@
 //! `afdg type`: agent types and their limits.
 
 use super::{
+    listing::Listing,
     node_names::numbered,
     pause::{self, PauseArgs, ResumeArgs, TypeScope},
     schedule,
@@ -8,7 +9,7 @@ use super::{
     type_check,
 };
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, EndpointArgs, Format, ListArgs, OutputArgs},
     call::{fetch_types, method_summaries, reentrancy},
     client::{Client, response_of_change, response_of_read},
     failure::usage,
@@ -33,12 +34,7 @@ pub struct TypeArgs {
 #[derive(Subcommand, Debug)]
 enum TypeCommand {
     /// List agent types and their methods
-    List {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ListArgs),
     /// Show the limits, methods and message fields of an agent type
     #[command(after_help = "Example:\n  afdg type describe bank.v1.Account")]
     Describe {
@@ -96,12 +92,9 @@ struct LimitArgs {
 
 pub async fn run(args: TypeArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        TypeCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let types = fetch_types(&Client::connect(&endpoint).await?).await?;
-            match format {
-                Format::Json => output.json(&types.all().iter().map(as_json).collect::<Vec<_>>())?,
-                Format::Table => output.table(&table(types.all()))?,
-            }
+        TypeCommand::List(args) => {
+            let types = fetch_types(&Client::connect(&args.endpoint).await?).await?;
+            Listing::array(&table, &as_json).print(types.all().to_vec(), args.output.output, output)?;
         }
         TypeCommand::Describe { name, endpoint, output: OutputArgs { output: format } } => {
             let types = fetch_types(&Client::connect(&endpoint).await?).await?;
@@ -130,7 +123,7 @@ async fn limit(args: LimitArgs, output: &mut Output) -> anyhow::Result<()> {
     fetch_types(&client).await?.named(&args.name)?;
     let done = client.cluster().set_type_limits(request).await;
     let limits = response_of_change(done, &client, format_args!("change limits of {}", args.name))?.limits;
-    print_settings(&settings_of(&limits), LEGEND, args.output.output, output)
+    print_settings(settings_of(&limits), LEGEND, args.output.output, output)
 }
 
 async fn remove(name: String, actor: ActorArgs, client: &Client, output: &mut Output) -> anyhow::Result<()> {
@@ -138,7 +131,8 @@ async fn remove(name: String, actor: ActorArgs, client: &Client, output: &mut Ou
     let filter = ScheduleFilter { r#type: name.clone(), ..ScheduleFilter::default() };
     let list =
         async |request| response_of_read(client.agents().list_agents(request).await, client, "list agents");
-    if has_agents(&name, list).await? || !schedule::fetch(client, filter, 1).await?.is_empty() {
+    if has_agents(&name, list).await? || !schedule::fetch(client, filter, 1).await?.without_gaps()?.is_empty()
+    {
         return usage(format!(
             "agents of {name} have data or schedules; delete them first: afdg agent delete --type {name}"
         ));
@@ -178,19 +172,20 @@ fn settings_of(limits: &[admin::TypeLimit]) -> Vec<Setting> {
 }
 
 fn table(types: &[AgentType]) -> Table {
-    let mut table = Table::new(&["TYPE", "VERSIONS", "METHODS"]);
-    for agent_type in types {
-        let methods: Vec<_> = agent_type.methods.iter().map(|method| method.name.as_str()).collect();
-        let versions: Vec<_> = agent_type.versions.iter().map(|version| version.number.to_string()).collect();
-        let release =
-            (agent_type.release > 0).then(|| format!("release {} of {}", agent_type.release, agent_type.app));
-        table.row([
-            agent_type.name.clone(),
-            Vec::from_iter(versions.into_iter().chain(release)).join(", "),
-            methods.join(", "),
-        ]);
-    }
-    table
+    Table::of(types)
+        .column("TYPE", |agent_type| &agent_type.name)
+        .column("VERSIONS", versions)
+        .column("METHODS", |agent_type| {
+            Vec::from_iter(agent_type.methods.iter().map(|method| &*method.name)).join(", ")
+        })
+        .build()
+}
+
+fn versions(agent_type: &AgentType) -> String {
+    let numbers = agent_type.versions.iter().map(|version| version.number.to_string());
+    let release =
+        (agent_type.release > 0).then(|| format!("release {} of {}", agent_type.release, agent_type.app));
+    Vec::from_iter(numbers.chain(release)).join(", ")
 }
 
 /// Prints the type's name, version, limits and methods.

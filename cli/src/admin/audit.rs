@@ -1,16 +1,17 @@
 //! `afdg audit`: the audit log of changes by operators.
 
-use super::listing::Listing;
+use super::listing::{Found, Listing};
 use crate::{
-    arguments::{EndpointArgs, Format, OutputArgs},
-    client::{Client, response_of_read},
-    failure::tell,
+    arguments::{EndpointArgs, OutputArgs},
+    client::Client,
     output::{Output, Table, utc},
 };
 use afdg_proto::pb::admin::{AuditRecord, ListAuditRequest};
-use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::json;
+
+const LISTING: Listing<AuditRecord> = Listing::array(&table, &as_json)
+    .when_cut(|shown| format!("only the latest {shown} are shown; raise --limit to list more"));
 
 #[derive(Args, Debug)]
 pub struct AuditArgs {
@@ -39,27 +40,22 @@ pub async fn run(args: AuditArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&endpoint).await?;
     // One more shows whether there are more.
     let request = ListAuditRequest { limit: limit.saturating_add(1), page_token: String::new() };
-    let limit = limit as usize;
     let send = async |request| client.cluster().list_audit(request).await;
-    let records = Listing::new(request).items(limit, send).await;
-    let mut records = response_of_read(records, &client, "read the audit log")?;
-    let has_more = records.len() > limit;
-    records.truncate(limit);
-    match format {
-        Format::Json => output.json(&records.iter().map(as_json).collect::<Vec<_>>())?,
-        Format::Table => {
-            let mut table = Table::new(&["#INDEX", "TIME (UTC)", "ACTOR", "ACTION", "REASON"]);
-            for record in records {
-                let at = utc(record.at_ms);
-                table.row([record.index.to_string(), at, record.actor, record.action, record.reason]);
-            }
-            output.table(&table)?;
-        }
-    }
-    if has_more {
-        tell(format_args!("only the latest {limit} are shown; raise --limit to list more"));
-    }
-    Ok(process::EXIT_OK)
+    LISTING.print(
+        Found::fetch(&client, "read the audit log", request, limit as usize, send).await?,
+        format,
+        output,
+    )
+}
+
+fn table(records: &[AuditRecord]) -> Table {
+    Table::of(records)
+        .column("#INDEX", |record| record.index)
+        .column("TIME (UTC)", |record| utc(record.at_ms))
+        .column("ACTOR", |record| &record.actor)
+        .column("ACTION", |record| &record.action)
+        .column("REASON", |record| &record.reason)
+        .build()
 }
 
 fn as_json(record: &AuditRecord) -> serde_json::Value {

@@ -1,5 +1,6 @@
 //! `afdg backup`: creates, lists, verifies and prunes backups.
 
+use super::listing::Listing;
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
@@ -135,13 +136,10 @@ pub async fn run(args: BackupArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
         BackupCommand::List { location, output: format } => {
             let manifests = location.open()?.manifests().await?;
-            let json = manifests
-                .iter()
-                .map(|(id, manifest)| manifest.as_ref().map_or(json!({"id": id, "damaged": true}), as_json));
-            match format.output {
-                Format::Json => output.json(&json.collect::<Vec<_>>())?,
-                Format::Table => output.table(&table(&manifests))?,
-            }
+            let json = |(id, manifest): &Entry| {
+                manifest.as_ref().map_or(json!({"id": id, "damaged": true}), as_json)
+            };
+            Listing::array(&table, &json).print(manifests, format.output, output)?;
         }
         BackupCommand::Verify { location, backup, all, output: format } => {
             let repository = location.open()?;
@@ -244,21 +242,21 @@ async fn prune(args: PruneArgs, output: &mut Output) -> anyhow::Result<()> {
     Ok(output.line(format_args!("{freed} {}", bytes(pruned.bytes)))?)
 }
 
-fn table(manifests: &[(String, Option<Manifest>)]) -> Table {
-    let mut table = Table::new(&["BACKUP", "CLUSTER?", "#ROWS", "#SIZE", "#ADDED"]);
-    for (id, manifest) in manifests {
-        match manifest {
-            Some(manifest) => table.row([
-                id.clone(),
-                manifest.snapshot.cluster_id.chars().take(8).collect(),
-                grouped(manifest.rows()),
-                bytes(manifest.bytes()),
-                bytes(manifest.added_bytes()),
-            ]),
-            None => table.row([id, "damaged"]),
-        };
-    }
-    table
+/// The id of a backup, and its manifest unless that is damaged.
+type Entry = (String, Option<Manifest>);
+
+fn table(backups: &[Entry]) -> Table {
+    let figure = |text: fn(&Manifest) -> String| {
+        move |(_, manifest): &Entry| manifest.as_ref().map(text).unwrap_or_default()
+    };
+    let cluster = |manifest: &Manifest| format!("{:.8}", manifest.snapshot.cluster_id);
+    Table::of(backups)
+        .column("BACKUP", |(id, _)| id)
+        .column("CLUSTER?", |(_, manifest)| manifest.as_ref().map_or("damaged".to_owned(), cluster))
+        .column("#ROWS", figure(|manifest| grouped(manifest.rows())))
+        .column("#SIZE", figure(|manifest| bytes(manifest.bytes())))
+        .column("#ADDED", figure(|manifest| bytes(manifest.added_bytes())))
+        .build()
 }
 
 fn as_json(manifest: &Manifest) -> Value {

@@ -1,18 +1,20 @@
 //! `afdg catalog`: the servers that store the cluster's nodes, regions and settings.
 
 use super::{
+    listing::Listing,
     members::{Progress, UnlessDownArgs, WaitArgs, wait},
     topology,
 };
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, EndpointArgs, ListArgs},
     client::{Client, response_of_change},
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, or_dash},
 };
 use afdg_proto::pb::admin::{CatalogServer, RemoveCatalogServerRequest};
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use std::num::NonZero;
 
 #[derive(Args, Debug)]
 pub struct CatalogArgs {
@@ -23,12 +25,7 @@ pub struct CatalogArgs {
 #[derive(Subcommand, Debug)]
 enum CatalogCommand {
     /// List the catalog servers
-    List {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ListArgs),
     /// Remove catalog servers, so that they can be stopped
     #[command(after_help = "Examples:
   afdg catalog remove 5 --reason 'fewer machines' --wait
@@ -59,12 +56,9 @@ struct RemoveArgs {
 
 pub async fn run(args: CatalogArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        CatalogCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let servers = topology::status(&Client::connect(&endpoint).await?).await?.catalog;
-            match format {
-                Format::Json => output.json(&servers.iter().map(as_json).collect::<Vec<_>>())?,
-                Format::Table => output.table(&table(&servers))?,
-            }
+        CatalogCommand::List(args) => {
+            let servers = topology::status(&Client::connect(&args.endpoint).await?).await?.catalog;
+            Listing::array(&table, &as_json).print(servers, args.output.output, output)?;
         }
         CatalogCommand::Remove(args) => remove(args, output).await?,
     }
@@ -83,8 +77,8 @@ async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<()> {
         (None, above) => known.iter().map(|server| server.id).filter(|id| Some(*id) > above).collect(),
     };
     for server in &removed {
-        let (actor, reason) = (actor.clone(), reason.clone());
-        let request = RemoveCatalogServerRequest { server: *server, actor, reason };
+        let request =
+            RemoveCatalogServerRequest { server: *server, actor: actor.clone(), reason: reason.clone() };
         let done = client.cluster().remove_catalog_server(request).await;
         response_of_change(done, &client, format_args!("remove catalog server {server}"))?;
         output.line(format_args!("removing catalog server {server}"))?;
@@ -110,17 +104,13 @@ async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<()> {
 
 /// Returns a table of the catalog's servers.
 pub fn table(servers: &[CatalogServer]) -> Table {
-    let mut table = Table::new(&["CATALOG", "ADDRESS", "ROLE", "#APPLIED"]);
-    for server in servers {
-        table.row([
-            server.id.to_string(),
-            server.address.clone(),
-            server.state.clone(),
-            if server.applied_index == 0 { "-".to_owned() } else { server.applied_index.to_string() },
-        ]);
-        table.tint("ROLE", if server.state == "silent" { Tone::Bad } else { Tone::Plain });
-    }
-    table
+    Table::of(servers)
+        .column("CATALOG", |server| server.id)
+        .column("ADDRESS", |server| &server.address)
+        .column("ROLE", |server| &server.state)
+        .tinted(|server| Tone::bad_if(server.state == "silent"))
+        .column("#APPLIED", |server| or_dash(NonZero::new(server.applied_index)))
+        .build()
 }
 
 pub fn as_json(server: &CatalogServer) -> serde_json::Value {

@@ -7,7 +7,7 @@ use super::{
     shifts, topology,
 };
 use crate::{
-    arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, ListArgs, OutputArgs},
     client::{Client, response_of_change, response_of_read},
     output::Output,
 };
@@ -26,19 +26,9 @@ pub struct ClusterArgs {
 #[derive(Subcommand, Debug)]
 enum ClusterCommand {
     /// List all servers with their versions and workers
-    Servers {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Servers(ListArgs),
     /// List all cluster settings with their meanings
-    Settings {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Settings(ListArgs),
     /// Change cluster settings on all servers
     #[command(
         after_help = "Examples:\n  afdg cluster set ids_kept_s=172800 --reason 'callers retry for two days'\n  \
@@ -91,16 +81,14 @@ struct SetArgs {
 const LEGEND: &str = "* set by 'afdg cluster set'; NAME=default resets it";
 
 pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (settings, format) = match args.command {
-        ClusterCommand::Settings { endpoint, output: format } => {
-            let client = Client::connect(&endpoint).await?;
+    match args.command {
+        ClusterCommand::Settings(args) => {
+            let client = Client::connect(&args.endpoint).await?;
             let listed = client.cluster().list_settings(ListSettingsRequest {}).await;
-            (response_of_read(listed, &client, "list the cluster settings")?.settings, format)
+            let settings = response_of_read(listed, &client, "list the cluster settings")?.settings;
+            print_settings(settings, LEGEND, args.output.output, output)?;
         }
-        ClusterCommand::Servers { endpoint, output: format } => {
-            servers::run(&Client::connect(&endpoint).await?, format.output, output).await?;
-            return Ok(process::EXIT_OK);
-        }
+        ClusterCommand::Servers(args) => return servers::run(args, output).await,
         ClusterCommand::Purge(args) => return purge::run(args, output).await,
         ClusterCommand::Upgrade(args) => return upgrade(args, output).await,
         ClusterCommand::Set(args) => {
@@ -108,10 +96,10 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
             let (set, reset) = sorted_changes(args.settings)?;
             let client = Client::connect(&args.endpoint).await?;
             let done = client.cluster().set_settings(SetSettingsRequest { set, reset, actor, reason }).await;
-            (response_of_change(done, &client, "change the cluster settings")?.settings, args.output)
+            let settings = response_of_change(done, &client, "change the cluster settings")?.settings;
+            print_settings(settings, LEGEND, args.output.output, output)?;
         }
-    };
-    print_settings(&settings, LEGEND, format.output, output)?;
+    }
     Ok(process::EXIT_OK)
 }
 

@@ -1,6 +1,6 @@
 //! `afdg agent count`: the number of agents of each type.
 
-use super::{check_names, listing::Listing};
+use super::{check_names, pager::Pager};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, response_of_read},
@@ -36,14 +36,14 @@ pub async fn run(args: CountArgs, output: &mut Output) -> anyhow::Result<u8> {
         page_size: LIST_AGENTS_MAX,
         ..Default::default()
     };
-    let (mut listing, mut types) = (Listing::new(request), BTreeMap::<String, u64>::new());
-    while let Some(page) = listing.next(async |request| client.agents().list_agents(request).await).await {
+    let (mut pager, mut types) = (Pager::new(request), BTreeMap::<String, u64>::new());
+    while let Some(page) = pager.next(async |request| client.agents().list_agents(request).await).await {
         for agent in response_of_read(page, &client, "count agents")?.agents {
             *types.entry(agent.split('/').next().unwrap_or_default().to_owned()).or_default() += 1;
         }
     }
     // A number that lacks regions would be wrong.
-    listing.gaps.check()?;
+    pager.gaps.check()?;
     if types.is_empty() {
         check_names(&client, "", &args.agent_type, "").await?;
     }
@@ -51,10 +51,11 @@ pub async fn run(args: CountArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.output.output {
         Format::Json => output.json(&json!({"total": total, "types": types}))?,
         Format::Table => {
-            let mut table = Table::new(&["TYPE", "#AGENTS"]);
-            for (name, count) in types.into_iter().chain([("total".to_owned(), total)]) {
-                table.row([name, grouped(count)]);
-            }
+            let rows = types.iter().map(|(name, count)| (name.as_str(), *count)).chain([("total", total)]);
+            let table = Table::of(rows)
+                .column("TYPE", |(name, _)| name)
+                .column("#AGENTS", |(_, count)| grouped(count))
+                .build();
             output.table(&table)?;
         }
     }

@@ -2,15 +2,14 @@
 
 use super::{
     bulk_command, check_names, failed_record,
-    gaps::Gaps,
-    listing::{Listing, limit_of},
+    listing::{Found, Listing, limit_of},
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
     client::{Client, response_of_change, response_of_read},
     failure::{Usage, tell, usage},
-    output::{Output, Table, grouped, utc},
+    output::{Output, Table, grouped, or_dash, utc},
 };
 use afdg_proto::pb::admin::{
     DeadLetter, DeadLetterFilter, ListDeadLettersRequest, SettleDeadLettersRequest,
@@ -20,6 +19,8 @@ use afdg_runtime::process;
 use afdg_types::{AgentRef, limits::LIST_DEAD_LETTERS_MAX};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+
+const LISTING: Listing<DeadLetter> = Listing::lines(&table, &as_json);
 
 /// The entries that a command lists or changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,11 +64,7 @@ With -o json, prints one JSON object per line.")]
         #[arg(long, default_value_t = 100)]
         limit: usize,
         #[command(flatten)]
-        filter: FilterArgs,
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
+        args: ListArgs,
     },
     /// Show a dead letter with its calls and its request as JSON
     #[command(after_help = "Example:\n  afdg dead-letter show 17@bank.v1.Account/alice")]
@@ -92,7 +89,17 @@ With -o json, prints one JSON object per line.")]
 }
 
 #[derive(Args, Debug)]
-pub struct FilterArgs {
+pub struct ListArgs {
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+struct FilterArgs {
     /// Only messages to this agent (TYPE/KEY)
     #[arg(long, default_value = "", hide_default_value = true)]
     agent: String,
@@ -157,10 +164,7 @@ fn is_code(text: &str) -> bool {
 
 pub async fn run(args: DeadLetterArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        DeadLetterCommand::List { limit, filter, endpoint, output: OutputArgs { output: format } } => {
-            let client = Client::connect(&endpoint).await?;
-            list(&client, Kind::DeadLetter, &filter, limit, format, output).await
-        }
+        DeadLetterCommand::List { limit, args } => list(args, limit, Kind::DeadLetter, output).await,
         DeadLetterCommand::Show { name, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
             show(&client, Kind::DeadLetter, &name, format, output).await
@@ -170,93 +174,49 @@ pub async fn run(args: DeadLetterArgs, output: &mut Output) -> anyhow::Result<u8
     }
 }
 
-/// Passes the matching dead letters or stuck turns to `take`, page by page, until `take` returns `false`. Returns the regions
-/// that did not respond.
-pub async fn each_page(
+/// Returns at most `limit` dead letters or stuck turns that match the filter and are `wanted`.
+pub async fn fetch(
     client: &Client,
     kind: Kind,
-    filter: &DeadLetterFilter,
-    mut take: impl FnMut(Vec<DeadLetter>) -> anyhow::Result<bool>,
-) -> anyhow::Result<Gaps> {
-    let mut listing = Listing::new(ListDeadLettersRequest {
-        filter: Some(filter.clone()),
+    filter: DeadLetterFilter,
+    limit: usize,
+    wanted: impl Fn(&DeadLetter) -> bool,
+) -> anyhow::Result<Found<DeadLetter>> {
+    let request = ListDeadLettersRequest {
+        filter: Some(filter),
         page_size: LIST_DEAD_LETTERS_MAX,
         stuck: kind == Kind::StuckTurn,
         ..Default::default()
-    });
-    let send = async |request| client.dead_letters().list_dead_letters(request).await;
-    while let Some(page) = listing.next(send).await {
-        let page = response_of_read(page, client, format_args!("list {}s", kind.noun()))?;
-        if !take(page.letters)? {
-            break;
-        }
-    }
-    Ok(listing.gaps)
+    };
+    let send = async |request| {
+        let mut page = client.dead_letters().list_dead_letters(request).await?;
+        page.get_mut().letters.retain(&wanted);
+        Ok(page)
+    };
+    Found::fetch(client, &format!("list {}s", kind.noun()), request, limit, send).await
 }
 
-pub async fn list(
-    client: &Client,
-    kind: Kind,
-    filter: &FilterArgs,
-    limit: usize,
-    format: Format,
-    output: &mut Output,
-) -> anyhow::Result<u8> {
-    let limit = limit_of(limit);
-    let mut letters = Vec::new();
-    let gaps = each_page(client, kind, &filter.filter()?, |page| {
-        letters.extend(page);
-        Ok(letters.len() <= limit)
-    })
-    .await?;
-    if letters.is_empty() {
-        filter.check_names(client).await?;
+pub async fn list(args: ListArgs, limit: usize, kind: Kind, output: &mut Output) -> anyhow::Result<u8> {
+    let client = Client::connect(&args.endpoint).await?;
+    let found = fetch(&client, kind, args.filter.filter()?, limit_of(limit), |_| true).await?;
+    if found.items.is_empty() {
+        args.filter.check_names(&client).await?;
     }
-    let more = letters.len() > limit;
-    letters.truncate(limit);
-    print(&letters, kind, format, output)?;
-    if more {
-        tell(format_args!(
-            "only the first {} are shown; use --limit 0 to list all",
-            grouped(letters.len() as u64)
-        ));
-    }
-    gaps.check()
+    LISTING.print(found, args.output.output, output)
 }
 
-fn print(letters: &[DeadLetter], kind: Kind, format: Format, output: &mut Output) -> anyhow::Result<()> {
-    if format == Format::Json {
-        letters.iter().try_for_each(|letter| output.json_line(&as_json(letter)))?;
-        return Ok(());
-    }
-    if letters.is_empty() {
-        output.line("none found")?;
-        return Ok(());
-    }
-    let count = if kind == Kind::StuckTurn { "#CALLS" } else { "#ATTEMPTS" };
-    let has_records = letters.iter().any(|letter| letter.record.is_some());
-    let columns = [Some("NAME"), has_records.then_some("RECORD"), Some("TO?"), Some("METHOD"), Some(count)];
-    let mut table = Table::new(&Vec::from_iter(columns.into_iter().flatten().chain(["REASON", "ERROR"])));
-    for letter in letters {
-        let count = if kind == Kind::StuckTurn { letter.calls.len() as u32 } else { letter.attempts };
-        let mut row = vec![
-            letter.name.clone(),
-            letter.agent.clone(),
-            failed_record::method_shown(letter).to_owned(),
-            count.to_string(),
-            letter.reason.clone(),
-            shortened(&letter.error),
-        ];
-        if has_records {
-            row.insert(
-                1,
-                letter.record.as_ref().map_or_else(|| "-".to_owned(), failed_record::position_shown),
-            );
-        }
-        table.row(row);
-    }
-    output.table(&table)?;
-    Ok(())
+fn table(letters: &[DeadLetter]) -> Table {
+    let record = |letter: &DeadLetter| or_dash(letter.record.as_ref().map(failed_record::position_shown));
+    Table::of(letters)
+        .column("NAME", |letter| &letter.name)
+        .column_if(|letter| letter.record.is_some(), "RECORD", record)
+        .column("TO?", |letter| &letter.agent)
+        .column("METHOD", failed_record::method_shown)
+        .column_if(|letter| letter.stuck, "#CALLS", |letter| letter.calls.len())
+        .column_if(|letter| !letter.stuck, "#ATTEMPTS", |letter| letter.attempts)
+        .column("REASON", |letter| &letter.reason)
+        .column("ERROR", |letter| shortened(&letter.error))
+        .build()
 }
 
 /// Maximum length of an error in a table. `show` prints the whole error.
@@ -360,15 +320,13 @@ pub async fn show(
 
 /// Prints the calls that the message's turns have made. Their effects remain, whatever the operator decides.
 fn show_calls(letter: &DeadLetter, output: &mut Output) -> anyhow::Result<()> {
-    if !letter.calls.is_empty() {
-        let mut table = Table::new(&["CALLED", "METHOD", "MESSAGE ID", "RESULT"]);
-        for call in &letter.calls {
-            let (callee, method, id) = (call.callee.clone(), call.method.clone(), call.message_id.clone());
-            table.row([callee, method, id, call.end.clone()]);
-        }
-        output.line("")?;
-        output.table(&table)?;
-    }
+    let calls = Table::of(&letter.calls)
+        .column("CALLED", |call| &call.callee)
+        .column("METHOD", |call| &call.method)
+        .column("MESSAGE ID", |call| &call.message_id)
+        .column("RESULT", |call| &call.end)
+        .build();
+    output.section(&calls)?;
     if letter.more_calls {
         output.line("more calls may have been made")?;
     }
@@ -399,14 +357,8 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
     let (actor, reason) = args.change.checked()?;
     let filter = args.filter.filter()?;
     let client = Client::connect(&args.endpoint).await?;
-    let mut letters = Vec::new();
-    each_page(&client, kind, &filter, |page| {
-        let wanted = |letter: &DeadLetter| args.names.is_empty() || args.names.contains(&letter.name);
-        letters.extend(page.into_iter().filter(wanted));
-        Ok(true)
-    })
-    .await?
-    .check()?;
+    let wanted = |letter: &DeadLetter| args.names.is_empty() || args.names.contains(&letter.name);
+    let letters = fetch(&client, kind, filter.clone(), usize::MAX, wanted).await?.without_gaps()?;
     let missing: Vec<_> =
         args.names.iter().filter(|name| !letters.iter().any(|letter| letter.name == **name)).collect();
     if let Some(name) = missing.first() {
@@ -416,14 +368,15 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
     if letters.is_empty() {
         args.filter.check_names(&client).await?;
     }
-    let (verb, field) = match (action, kind) {
-        (Action::Retry, _) => ("retried", "retried"),
-        (_, Kind::DeadLetter) => ("dropped", "dropped"),
-        (_, Kind::StuckTurn) => ("abandoned", "abandoned"),
+    let verb = match (action, kind) {
+        (Action::Retry, _) => "retried",
+        (_, Kind::DeadLetter) => "dropped",
+        (_, Kind::StuckTurn) => "abandoned",
     };
     if dry_run {
-        print(&letters, kind, args.output.output, output)?;
-        tell(format_args!("{} would be {verb}", grouped(letters.len() as u64)));
+        let count = grouped(letters.len() as u64);
+        LISTING.print(letters, args.output.output, output)?;
+        tell(format_args!("{count} would be {verb}"));
         return Ok(process::EXIT_OK);
     }
     let names = letters.into_iter().map(|letter| letter.name).collect();
@@ -431,7 +384,7 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
     let request = SettleDeadLettersRequest { names, action, actor, reason, filter, command: None };
     let settled = settle_all(&client, kind, request).await?;
     match args.output.output {
-        Format::Json => output.json(&json!({ field: settled }))?,
+        Format::Json => output.json(&json!({ verb: settled }))?,
         Format::Table => output.line(format_args!("{} {verb}", grouped(u64::from(settled))))?,
     }
     Ok(process::EXIT_OK)

@@ -28,7 +28,7 @@ impl Selection {
     /// Selects the agents of a type that have data, schedules or finished workflows.
     pub async fn of_type(client: &Client, agent_type: &str) -> anyhow::Result<Self> {
         let filter = ScheduleFilter { r#type: agent_type.to_owned(), ..ScheduleFilter::default() };
-        let schedules = schedule::fetch(client, filter, usize::MAX).await?;
+        let schedules = schedule::fetch(client, filter, usize::MAX).await?.without_gaps()?;
         let mut without_data = with_history(client, agent_type).await?;
         without_data.extend(schedules.into_iter().map(|schedule| schedule.agent));
         let listing =

@@ -1,11 +1,11 @@
 //! `afdg agent events`: the events of an event-sourced agent.
 
-use super::{gaps::tell_more, listing::limit_of};
+use super::listing::{limit_of, only_first};
 use crate::{
     arguments::{self, EndpointArgs, Format, OutputArgs, Start},
     call::{fetch_types, message_to_json},
     client::{Client, response_of_read},
-    failure::Usage,
+    failure::{Usage, tell},
     output::{Output, plain, utc},
 };
 use afdg_agent::events::{EVENTS_ENTITY, StoredEvent};
@@ -68,7 +68,7 @@ pub async fn run(args: EventsArgs, output: &mut Output) -> anyhow::Result<u8> {
                 continue;
             }
             if shown == limit {
-                tell_more(shown);
+                tell(only_first(shown));
                 return Ok(process::EXIT_OK);
             }
             if shown == 0 && args.output.output == Format::Table {

@@ -1,10 +1,6 @@
-//! Results that are incomplete or missing, because of a limit, or because servers are silent.
+//! Results that are incomplete, because regions are silent.
 
-use crate::{
-    client::CallFailure,
-    failure::tell,
-    output::{grouped, ids},
-};
+use crate::{client::CallFailure, output::ids};
 use afdg_proto::pb::admin::GetActivityResponse;
 use afdg_runtime::process;
 use afdg_types::Reason;
@@ -50,11 +46,6 @@ impl Gaps {
         }
         Ok(process::EXIT_OK)
     }
-}
-
-/// Says that a listing has ended at its limit, after `shown` entries.
-pub fn tell_more(shown: usize) {
-    tell(format_args!("only the first {} are shown; use --limit 0 to list all", grouped(shown as u64)));
 }
 
 /// Returns `true` if the grid has refused a read because it does not know an agent type.

@@ -1,11 +1,11 @@
 //! `afdg group`: consumer groups.
 
-use super::{gaps::Gaps, listing::Listing};
+use super::listing::{Found, Listing};
 use crate::{
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
     client::{Client, response_of_change, response_of_read},
     failure::tell,
-    output::{Output, Table, grouped},
+    output::{Output, Table, grouped, or_dash},
 };
 use afdg_proto::pb::admin::{
     DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, Group, GroupPosition, ListGroupsRequest,
@@ -14,7 +14,6 @@ use afdg_proto::pb::admin::{
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use tonic::{Response, Status};
 
 #[derive(Args, Debug)]
 pub struct GroupArgs {
@@ -105,9 +104,8 @@ struct SeekArgs {
 pub async fn run(args: GroupArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         GroupCommand::List { topic, endpoint, output: OutputArgs { output: format } } => {
-            let (groups, gaps) = fetch(&Client::connect(&endpoint).await?, topic.unwrap_or_default()).await?;
-            print_list(&groups, format, output)?;
-            return gaps.check();
+            let found = fetch(&Client::connect(&endpoint).await?, topic.unwrap_or_default()).await?;
+            return Listing::lines(&table, &group_json).print(found, format, output);
         }
         GroupCommand::Describe(target) => describe(target, output).await?,
         GroupCommand::Seek(args) => seek(args, output).await?,
@@ -118,31 +116,26 @@ pub async fn run(args: GroupArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(process::EXIT_OK)
 }
 
-/// Returns the groups of a topic by name, or all groups if `topic` is empty, and the regions that did not respond.
-pub async fn fetch(client: &Client, topic: String) -> anyhow::Result<(Vec<Group>, Gaps)> {
-    let mut listing = Listing::new(ListGroupsRequest { topic, ..Default::default() });
-    let groups = listing.items(usize::MAX, async |request| client.groups().list_groups(request).await).await;
-    let mut groups = response_of_read(groups, client, "list groups")?;
-    groups.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok((groups, listing.gaps))
+/// Returns the groups of a topic by name, or all groups if `topic` is empty.
+pub async fn fetch(client: &Client, topic: String) -> anyhow::Result<Found<Group>> {
+    let request = ListGroupsRequest { topic, ..Default::default() };
+    let send = async |request| client.groups().list_groups(request).await;
+    let mut found = Found::fetch(client, "list groups", request, usize::MAX, send).await?;
+    found.items.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(found)
 }
 
-fn print_list(groups: &[Group], format: Format, output: &mut Output) -> std::io::Result<()> {
-    if format == Format::Json {
-        return groups.iter().try_for_each(|group| output.json_line(&group_json(group)));
-    }
-    if groups.is_empty() {
-        return output.line("none found");
-    }
-    let mut table = Table::new(&["GROUP", "STATE", "#MEMBERS", "#LAG", "TOPICS"]);
-    for Group { name, state, members, topics, lag, more_topics, .. } in groups {
-        let mut topics = topics.join(", ");
-        if *more_topics > 0 {
-            topics += &format!(" and {more_topics} more; see 'afdg group describe'");
-        }
-        table.row([name, state, &members.to_string(), &number(*lag), &topics]);
-    }
-    output.table(&table)
+fn table(groups: &[Group]) -> Table {
+    Table::of(groups)
+        .column("GROUP", |group| &group.name)
+        .column("STATE", |group| &group.state)
+        .column("#MEMBERS", |group| group.members)
+        .column("#LAG", |group| or_dash(group.lag.map(grouped)))
+        .column("TOPICS", |group| match group.more_topics {
+            0 => group.topics.join(", "),
+            more => format!("{} and {more} more; see 'afdg group describe'", group.topics.join(", ")),
+        })
+        .build()
 }
 
 async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
@@ -169,7 +162,7 @@ async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
 fn print_description(found: DescribeGroupResponse, output: &mut Output) -> std::io::Result<()> {
     let DescribeGroupResponse { group, generation, protocol, members, positions, .. } = found;
     let (group, mut fields) = (group.unwrap_or_default(), Table::fields());
-    let mut lag = number(group.lag);
+    let mut lag = or_dash(group.lag.map(grouped));
     if group.lag.is_some() && group.lag_without_offset > 0 {
         lag += &format!(" ({} in partitions without an offset)", grouped(group.lag_without_offset));
     }
@@ -178,31 +171,26 @@ fn print_description(found: DescribeGroupResponse, output: &mut Output) -> std::
         fields.field("assignor", protocol).field("generation", generation);
     }
     output.table(&fields)?;
-    if !members.is_empty() {
-        let mut table = Table::new(&["#MEMBER", "CLIENT", "HOST", "INSTANCE", "ID?"]);
-        for (number, member) in (1..).zip(&members) {
-            let instance = if member.instance_id.is_empty() { "-" } else { &member.instance_id };
-            table.row([&*grouped(number), &member.client_id, &member.client_host, instance, &member.id]);
-        }
-        output.line("")?;
-        output.table(&table)?;
-    }
-    if !positions.is_empty() {
-        let mut table = Table::new(&["TOPIC", "#PARTITION", "#OFFSET", "#END", "#LAG", "#MEMBER"]);
-        for position in &positions {
-            let owner = (1..).zip(&members).find(|(_, member)| member.id == position.member_id);
-            table.row([
-                position.topic.clone(),
-                position.partition.to_string(),
-                offset(position.offset),
-                offset(position.problem.is_empty().then_some(position.end_offset)),
-                number(position.lag),
-                number(owner.map(|(number, _)| number)),
-            ]);
-        }
-        output.line("")?;
-        output.table(&table)?;
-    }
+    let number_of =
+        |id: &str| or_dash(members.iter().position(|member| member.id == id).map(|index| index + 1));
+    let table = Table::of(&members)
+        .column("#MEMBER", |member| number_of(&member.id))
+        .column("CLIENT", |member| &member.client_id)
+        .column("HOST", |member| &member.client_host)
+        .column("INSTANCE", |member| if member.instance_id.is_empty() { "-" } else { &member.instance_id })
+        .column("ID?", |member| &member.id)
+        .build();
+    output.section(&table)?;
+    // Offsets have no separators, so that they can be passed to `--to`.
+    let table = Table::of(&positions)
+        .column("TOPIC", |position| &position.topic)
+        .column("#PARTITION", |position| position.partition)
+        .column("#OFFSET", |position| or_dash(position.offset))
+        .column("#END", |position| or_dash(position.problem.is_empty().then_some(position.end_offset)))
+        .column("#LAG", |position| or_dash(position.lag.map(grouped)))
+        .column("#MEMBER", |position| number_of(&position.member_id))
+        .build();
+    output.section(&table)?;
     positions.iter().filter_map(warning).try_for_each(|warning| output.prose(warning))
 }
 
@@ -271,7 +259,8 @@ async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
     let client = Client::connect(&target.endpoint).await?;
     let request =
         SeekGroupRequest { name: target.name.clone(), topic, partition, to, dry_run, actor, reason };
-    let offsets = target.changed(client.groups().seek_group(request).await, &client, "seek")?.offsets;
+    let done = client.groups().seek_group(request).await;
+    let offsets = response_of_change(done, &client, target.action("seek"))?.offsets;
     if target.output.output == Format::Json {
         let offsets = offsets.iter().map(|moved| {
             json!({
@@ -281,15 +270,12 @@ async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
         });
         return Ok(output.json(&json!({"dry_run": dry_run, "offsets": offsets.collect::<Value>()}))?);
     }
-    let mut table = Table::new(&["#PARTITION", "#FROM", "#TO", "#LAG"]);
-    for moved in offsets {
-        table.row([
-            moved.partition.to_string(),
-            offset(moved.old_offset),
-            moved.new_offset.to_string(),
-            grouped(moved.lag),
-        ]);
-    }
+    let table = Table::of(&offsets)
+        .column("#PARTITION", |moved| moved.partition)
+        .column("#FROM", |moved| or_dash(moved.old_offset))
+        .column("#TO", |moved| moved.new_offset)
+        .column("#LAG", |moved| grouped(moved.lag))
+        .build();
     output.table(&table)?;
     if dry_run {
         tell("nothing was changed, because of --dry-run");
@@ -306,7 +292,8 @@ async fn pause(
     let client = Client::connect(&target.endpoint).await?;
     let request = PauseGroupRequest { name: target.name.clone(), resume, actor, reason };
     let verb = if resume { "resume" } else { "pause" };
-    let state = target.changed(client.groups().pause_group(request).await, &client, verb)?.state;
+    let done = client.groups().pause_group(request).await;
+    let state = response_of_change(done, &client, target.action(verb))?.state;
     let text = match &*state {
         _ if resume => "resumed",
         "pausing" => "pausing; some members have not released their partitions yet",
@@ -319,22 +306,14 @@ async fn delete(ChangeArgs { change, target }: ChangeArgs, output: &mut Output) 
     let (actor, reason) = change.checked()?;
     let client = Client::connect(&target.endpoint).await?;
     let request = DeleteGroupRequest { name: target.name.clone(), actor, reason };
-    target.changed(client.groups().delete_group(request).await, &client, "delete")?;
+    let done = client.groups().delete_group(request).await;
+    response_of_change(done, &client, target.action("delete"))?;
     target.print_state("deleted", "deleted", output)
 }
 
 impl Target {
     fn action(&self, verb: &str) -> String {
         format!("{verb} group '{}'", self.name.escape_debug())
-    }
-
-    fn changed<T>(
-        &self,
-        result: Result<Response<T>, Status>,
-        client: &Client,
-        verb: &str,
-    ) -> anyhow::Result<T> {
-        response_of_change(result, client, self.action(verb))
     }
 
     fn print_state(&self, state: &str, text: &str, output: &mut Output) -> anyhow::Result<()> {
@@ -344,13 +323,4 @@ impl Target {
         }
         Ok(())
     }
-}
-
-/// Formats an offset without separators, so that it can be passed to `--to`.
-fn offset(offset: Option<u64>) -> String {
-    offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string())
-}
-
-fn number(number: Option<u64>) -> String {
-    number.map_or_else(|| "-".to_owned(), grouped)
 }

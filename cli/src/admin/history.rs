@@ -2,8 +2,8 @@
 
 use super::{
     activity::span,
-    gaps::{Gaps, tell_more},
-    listing::{Listing, limit_of, page_size_for},
+    listing::{Found, Listing, limit_of},
+    pager::page_size_for,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
@@ -12,7 +12,7 @@ use crate::{
     failure::{Usage, tell},
     output::{Output, Table, Tone, utc},
 };
-use afdg_proto::pb::admin::{GetActivityRequest, GetActivityResponse, HandledMessage, ListHistoryRequest};
+use afdg_proto::pb::admin::{GetActivityRequest, HandledMessage, ListHistoryRequest};
 use afdg_runtime::process;
 use afdg_types::AgentRef;
 use clap::Args;
@@ -97,20 +97,8 @@ pub async fn history(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u
             output.prose(format_args!("no message to {agent} is remembered since {since}"))?;
         }
         Format::Table => {
-            let mut table = Table::new(&["TIME", "METHOD", "FROM", "#TOOK", "ID?", "RESULT"]);
-            for message in &found.messages {
-                let sender = if message.sender.is_empty() { "client" } else { &message.sender };
-                table.row([
-                    utc(message.at_ms),
-                    method(message),
-                    sender.to_owned(),
-                    took(message.duration_us),
-                    message.message_id.clone(),
-                    result(message, decode(message)),
-                ]);
-                table.tint("RESULT", if message.reason.is_empty() { Tone::Plain } else { Tone::Bad });
-            }
-            output.table(&table)?;
+            let table = Table::of(&found.messages).column("TIME", |message| utc(message.at_ms)).column("METHOD", method).column("FROM", |message| if message.sender.is_empty() { "client" } else { &message.sender }).column("#TOOK", |message| took(message.duration_us)).column("ID?", |message| &message.message_id).column("RESULT", |message| result(message, decode(message))).tinted(|message| Tone::bad_if(!message.reason.is_empty())).build();
+output.table(&table)?;
             tell(format_args!("kept since {since}"));
             tell("only the latest messages are kept; see the type's limit history_messages_max");
         }
@@ -122,59 +110,33 @@ pub async fn errors(args: ErrorsArgs, output: &mut Output) -> anyhow::Result<u8>
     let client = Client::connect(&args.endpoint).await?;
     super::check_names(&client, "", &args.agent_type, "").await?;
     let limit = limit_of(args.limit);
-    let (found, crashes) =
-        tokio::join!(fetch_errors(&client, &args.agent_type, limit), crashes(&client, &args.agent_type));
+    let page_size = page_size_for(limit, ERRORS_PER_PAGE_MAX);
+    let request =
+        GetActivityRequest { r#type: args.agent_type.clone(), limit: page_size, ..Default::default() };
+    let send = async |request| client.agents().get_activity(request).await;
+    let (found, crashes) = tokio::join!(
+        Found::fetch(&client, "list errors", request, limit, send),
+        crashes(&client, &args.agent_type)
+    );
     let mut found = found?;
-    let has_more = found.errors.len() + crashes.len() > limit;
-    found.errors.truncate(limit.saturating_sub(crashes.len()));
-    found.errors.extend(crashes.into_iter().rev().take(limit));
-    found.errors.sort_by_key(|error| std::cmp::Reverse(error.at_ms));
-    match args.output.output {
-        Format::Json => {
-            let errors: Vec<_> = found.errors.iter().map(|error| as_json(error, None)).collect();
-            output
-                .json(&json!({"errors": errors, "more": has_more, "silent_regions": found.silent_regions}))?;
-        }
-        Format::Table if found.regions.is_empty() && found.errors.is_empty() => {}
-        Format::Table if found.errors.is_empty() => {
-            output.line("no recent errors; a region forgets its errors when its leader changes")?
-        }
-        Format::Table => {
-            let mut table = Table::new(&["TIME", "AGENT", "METHOD", "ERROR"]);
-            for error in &found.errors {
-                table.row([utc(error.at_ms), error.agent.clone(), method(error), result(error, None)]);
-            }
-            output.table(&table)?;
-        }
-    }
-    if has_more {
-        tell_more(limit);
-    }
-    Gaps::of(&found).check()
+    // Crashes displace other errors.
+    found.has_more |= found.items.len() + crashes.len() > limit;
+    found.items.truncate(limit.saturating_sub(crashes.len()));
+    found.items.extend(crashes.into_iter().rev().take(limit));
+    found.items.sort_by_key(|error| std::cmp::Reverse(error.at_ms));
+    Listing::array(&errors_table, &|error| as_json(error, None))
+        .in_field("errors")
+        .when_empty("no recent errors; a region forgets its errors when its leader changes")
+        .print(found, args.output.output, output)
 }
 
-/// Returns the newest errors: all of them, or more than `limit`.
-async fn fetch_errors(
-    client: &Client,
-    agent_type: &str,
-    limit: usize,
-) -> anyhow::Result<GetActivityResponse> {
-    let page_size = page_size_for(limit, ERRORS_PER_PAGE_MAX);
-    let mut listing = Listing::new(GetActivityRequest {
-        r#type: agent_type.to_owned(),
-        limit: page_size,
-        ..Default::default()
-    });
-    let send = async |request| client.agents().get_activity(request).await;
-    let mut found = GetActivityResponse::default();
-    while found.errors.len() <= limit
-        && let Some(page) = listing.next(send).await
-    {
-        let page = response_of_read(page, client, "list errors")?;
-        found.regions.extend(page.regions);
-        found.errors.extend(page.errors);
-    }
-    Ok(GetActivityResponse { silent_regions: listing.gaps.silent, ..found })
+fn errors_table(errors: &[HandledMessage]) -> Table {
+    Table::of(errors)
+        .column("TIME", |error| utc(error.at_ms))
+        .column("AGENT", |error| &error.agent)
+        .column("METHOD", method)
+        .column("ERROR", |error| result(error, None))
+        .build()
 }
 
 /// Returns the crashes of quarantined requests, oldest first. The catalog keeps them, because a crash ends the leadership

@@ -3,6 +3,7 @@
 use super::{
     check_names,
     gaps::Gaps,
+    listing::{Found, Listing},
     waiting::{NoWaitArgs, Waiting},
 };
 use crate::{
@@ -96,10 +97,9 @@ pub async fn run(args: IndexArgs, output: &mut Output) -> anyhow::Result<u8> {
             let client = Client::connect(&endpoint).await?;
             check_names(&client, "", &agent_type, "").await?;
             let indexes = fetch(&client, &agent_type).await?;
-            print_list(&indexes, format, output)?;
             let mut gaps = Gaps::default();
             indexes.iter().for_each(|index| gaps.add(&index.silent_regions));
-            return gaps.check();
+            return Listing::lines(&table, &as_json).print(Found { gaps, ..indexes.into() }, format, output);
         }
         IndexCommand::Drop(target) => drop_index(target, output).await?,
     }
@@ -200,21 +200,15 @@ async fn drop_index(target: Target, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_list(indexes: &[Index], format: Format, output: &mut Output) -> std::io::Result<()> {
-    if format == Format::Json {
-        return indexes.iter().try_for_each(|index| output.json_line(&as_json(index)));
-    }
-    if indexes.is_empty() {
-        return output.line("none found");
-    }
-    let mut table = Table::new(&["TYPE", "PATH", "STATE", "#REGIONS", "DECLARED"]);
-    for index in indexes {
-        let regions = format!("{}/{}", index.regions_built, index.regions);
-        let declared = if index.is_declared { "yes" } else { "no" };
-        table.row([index.r#type.as_str(), index.path.as_str(), state_of(index), regions.as_str(), declared]);
-        table.tint("STATE", if is_built(index) { Tone::Good } else { Tone::Warning });
-    }
-    output.table(&table)
+fn table(indexes: &[Index]) -> Table {
+    Table::of(indexes)
+        .column("TYPE", |index| &index.r#type)
+        .column("PATH", |index| &index.path)
+        .column("STATE", state_of)
+        .tinted(|index| if is_built(index) { Tone::Good } else { Tone::Warning })
+        .column("#REGIONS", |index| format!("{}/{}", index.regions_built, index.regions))
+        .column("DECLARED", |index| if index.is_declared { "yes" } else { "no" })
+        .build()
 }
 
 fn is_built(index: &Index) -> bool {

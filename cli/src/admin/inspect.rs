@@ -179,19 +179,18 @@ fn describe(found: &InspectAgentResponse, is_filtered: bool, output: &mut Output
     fields.field("schedules", schedules_shown(found));
     output.table(&fields)?;
     activity::print_waits(found, output)?;
-    activity::print_failing(found, output)?;
+    output.section(&activity::failing_table(&found.failing))?;
     activity::print_promises(found, output)?;
     output.line("")?;
     if found.entities.is_empty() {
         output.line(if is_filtered { "no entity matches" } else { "the agent has no data" })?;
         return Ok(());
     }
-    let mut table = Table::new(&["ENTITY", "#ITEMS"]);
-    for entity in &found.entities {
-        table.row([entity.key.clone(), grouped(entity.length)]);
-    }
-    output.table(&table)?;
-    Ok(())
+    let table = Table::of(&found.entities)
+        .column("ENTITY", |entity| &entity.key)
+        .column("#ITEMS", |entity| grouped(entity.length))
+        .build();
+    Ok(output.table(&table)?)
 }
 
 /// The grid calls an agent idle whenever it has no turn, even if its handlers wait for promises.

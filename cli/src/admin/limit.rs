@@ -1,10 +1,13 @@
 //! `afdg limit`: the named limits for which actions wait.
 
-use super::{activity::span, gaps::Gaps, listing::Listing};
+use super::{
+    activity::span,
+    listing::{Found, Listing},
+};
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, EndpointArgs, Format, ListArgs, OutputArgs},
     client::{Client, response_of_change, response_of_read},
-    output::{Output, Table, grouped},
+    output::{Output, Table, grouped, or_dash},
 };
 use afdg_proto::pb::admin::{
     DeleteLimitRequest, DescribeLimitRequest, DescribeLimitResponse, LimitedAction, ListLimitsRequest,
@@ -13,6 +16,7 @@ use afdg_proto::pb::admin::{
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use std::iter::repeat;
 
 #[derive(Args, Debug)]
 pub struct LimitArgs {
@@ -27,12 +31,7 @@ enum LimitCommand {
   afdg limit list
 
 With -o json, prints one JSON object per line.")]
-    List {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ListArgs),
     /// Show a limit, its running actions and the front of its queue
     #[command(after_help = "Examples:
   afdg limit describe openai/acme")]
@@ -90,10 +89,9 @@ struct Settings {
 
 pub async fn run(args: LimitArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        LimitCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let (limits, gaps) = fetch(&Client::connect(&endpoint).await?).await?;
-            print_list(&limits, format, output)?;
-            return gaps.check();
+        LimitCommand::List(args) => {
+            let found = fetch(&Client::connect(&args.endpoint).await?).await?;
+            return Listing::lines(&table, &limit_json).print(found, args.output.output, output);
         }
         LimitCommand::Describe(target) => describe(target, output).await?,
         LimitCommand::Set { target, settings, change } => set(target, settings, change, output).await?,
@@ -102,29 +100,23 @@ pub async fn run(args: LimitArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(process::EXIT_OK)
 }
 
-/// Returns all limits by name, and the regions that did not respond.
-pub async fn fetch(client: &Client) -> anyhow::Result<(Vec<NamedLimit>, Gaps)> {
-    let mut listing = Listing::new(ListLimitsRequest::default());
-    let limits = listing.items(usize::MAX, async |request| client.limits().list_limits(request).await).await;
-    let mut limits = response_of_read(limits, client, "list limits")?;
-    limits.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok((limits, listing.gaps))
+/// Returns all limits by name.
+pub async fn fetch(client: &Client) -> anyhow::Result<Found<NamedLimit>> {
+    let send = async |request| client.limits().list_limits(request).await;
+    let mut found =
+        Found::fetch(client, "list limits", ListLimitsRequest::default(), usize::MAX, send).await?;
+    found.items.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(found)
 }
 
-fn print_list(limits: &[NamedLimit], format: Format, output: &mut Output) -> std::io::Result<()> {
-    if format == Format::Json {
-        return limits.iter().try_for_each(|limit| output.json_line(&limit_json(limit)));
-    }
-    if limits.is_empty() {
-        return output.line("none found");
-    }
-    let mut table = Table::new(&["LIMIT", "#RUNNING", "#WAITING", "#LONGEST WAIT", "ALLOWS"]);
-    for limit in limits {
-        let waited = if limit.waiting > 0 { span(limit.longest_wait_ms) } else { "-".to_owned() };
-        let [running, waiting] = [limit.running, limit.waiting].map(|count| grouped(count.into()));
-        table.row([limit.name.clone(), running, waiting, waited, allowance(limit)]);
-    }
-    output.table(&table)
+fn table(limits: &[NamedLimit]) -> Table {
+    Table::of(limits)
+        .column("LIMIT", |limit| &limit.name)
+        .column("#RUNNING", |limit| grouped(limit.running.into()))
+        .column("#WAITING", |limit| grouped(limit.waiting.into()))
+        .column("#LONGEST WAIT", |limit| or_dash((limit.waiting > 0).then(|| span(limit.longest_wait_ms))))
+        .column("ALLOWS", allowance)
+        .build()
 }
 
 async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
@@ -146,14 +138,15 @@ async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
     if running.is_empty() && waiting.is_empty() {
         return Ok(());
     }
-    let mut table = Table::new(&["STATE", "#FOR", "AGENT", "ACTION", "MESSAGE?"]);
-    for (state, actions) in [("running", &running), ("waiting", &waiting)] {
-        for action in actions {
-            table.row([state, &span(action.elapsed_ms), &action.agent, &action.name, &action.message_id]);
-        }
-    }
-    output.line("")?;
-    output.table(&table)?;
+    let actions = repeat("running").zip(&running).chain(repeat("waiting").zip(&waiting));
+    let table = Table::of(actions)
+        .column("STATE", |(state, _)| state)
+        .column("#FOR", |(_, action)| span(action.elapsed_ms))
+        .column("AGENT", |(_, action)| &action.agent)
+        .column("ACTION", |(_, action)| &action.name)
+        .column("MESSAGE?", |(_, action)| &action.message_id)
+        .build();
+    output.section(&table)?;
     if limit.running as usize > running.len() || limit.waiting as usize > waiting.len() {
         output.prose("only the oldest are shown; 'afdg message list --state running' has all")?;
     }
@@ -204,7 +197,8 @@ fn settings_json(NamedLimit { name, at_once, per_second, per_minute, .. }: &Name
 
 fn limit_json(limit: &NamedLimit) -> Value {
     let mut value = settings_json(limit);
-    (value["running"], value["waiting"]) = (limit.running.into(), limit.waiting.into());
+    value["running"] = limit.running.into();
+    value["waiting"] = limit.waiting.into();
     value["longest_wait_ms"] = limit.longest_wait_ms.into();
     value
 }

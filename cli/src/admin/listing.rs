@@ -1,58 +1,132 @@
-//! Listings that continue after regions that don't respond.
+//! The output of commands that list things.
+//!
+//! A command declares its table and its JSON in a [`Listing`], and fetches its items into a [`Found`]. [`Listing::print`]
+//! handles the output format, an empty result, `--limit` and missing regions. Only `agent list` and `agent events` print
+//! page by page instead, because their results may not fit into memory.
 
-use super::gaps::Gaps;
-use crate::client::CallFailure;
-use afdg_client::internal::{Page, PageRequest, Pages};
+use super::{gaps::Gaps, pager::Pager};
+use crate::{
+    arguments::Format,
+    client::{Client, response_of_read},
+    failure::tell,
+    output::{Output, Table, grouped},
+};
+use afdg_client::internal::{Page, PageRequest};
+use serde_json::{Value, json};
 use tonic::{Response, Status};
 
-/// The remaining pages of a listing, and the regions that its pages so far lack.
-///
-/// Results have the type of a single request's result, so that `response_of_read` and its kin explain their errors.
-pub struct Listing<Q> {
-    pages: Pages<Q>,
+/// The declaration of a listing's output.
+pub struct Listing<'a, T> {
+    table: &'a dyn Fn(&[T]) -> Table,
+    json: &'a dyn Fn(&T) -> Value,
+    layout: JsonLayout,
+    /// Replaces a table without rows.
+    when_empty: Option<&'a str>,
+    /// Describes a result that has ended at its limit, from the number of items that are shown.
+    when_cut: fn(usize) -> String,
+}
+
+enum JsonLayout {
+    Lines,
+    Array,
+    /// An object with the items in this field, `more` and `silent_regions`.
+    Object(&'static str),
+}
+
+/// The items of a listing, and what they lack.
+pub struct Found<T> {
+    pub items: Vec<T>,
+    /// Further items are beyond the limit.
+    pub has_more: bool,
     pub gaps: Gaps,
 }
 
-impl<Q: PageRequest> Listing<Q> {
-    pub fn new(request: Q) -> Self {
-        Self { pages: Pages::new(request), gaps: Gaps::default() }
+impl<'a, T> Listing<'a, T> {
+    /// Declares a listing whose JSON has one item per line.
+    pub const fn lines(table: &'a dyn Fn(&[T]) -> Table, json: &'a dyn Fn(&T) -> Value) -> Self {
+        Self { table, json, layout: JsonLayout::Lines, when_empty: Some("none found"), when_cut: only_first }
     }
 
-    /// Returns the next page, or `None` after the last one. The page of a silent region is empty.
-    pub async fn next(
-        &mut self,
-        send: impl AsyncFnOnce(Q) -> Result<Response<Q::Page>, Status>,
-    ) -> Option<Result<Response<Q::Page>, Status>> {
-        let gaps = &mut self.gaps;
-        let fetch = async move |request| match send(request).await.map(Response::into_inner) {
-            Ok(page) => {
-                gaps.add(page.silent_regions());
-                Ok(page)
-            }
-            Err(status) => {
-                let mut metadata = CallFailure::of_read(&status).metadata;
-                let region = metadata.get("silent_region").and_then(|region| region.parse().ok());
-                gaps.add(&[region.ok_or(status)?]);
-                Ok(Q::Page::empty(metadata.remove("next_page_token").unwrap_or_default()))
-            }
-        };
-        self.pages.next(fetch).await.map(|page| page.map(Response::new)).transpose()
+    /// Declares a listing whose JSON is one array. Without items, its table shows the header.
+    pub const fn array(table: &'a dyn Fn(&[T]) -> Table, json: &'a dyn Fn(&T) -> Value) -> Self {
+        Self { layout: JsonLayout::Array, when_empty: None, ..Self::lines(table, json) }
     }
 
-    /// Returns all remaining items, or stops after the page with which their number exceeds `limit`. So the listing has
-    /// more than `limit` items exactly if the result has.
-    pub async fn items(
-        &mut self,
+    /// Puts the JSON of the items into a field of an object, beside `more` and `silent_regions`.
+    pub const fn in_field(self, name: &'static str) -> Self {
+        Self { layout: JsonLayout::Object(name), ..self }
+    }
+
+    pub const fn when_empty(self, text: &'a str) -> Self {
+        Self { when_empty: Some(text), ..self }
+    }
+
+    pub const fn when_cut(self, when_cut: fn(usize) -> String) -> Self {
+        Self { when_cut, ..self }
+    }
+
+    /// Prints the items, and returns the exit code. Fails afterwards if regions are missing.
+    pub fn print(
+        &self,
+        found: impl Into<Found<T>>,
+        format: Format,
+        output: &mut Output,
+    ) -> anyhow::Result<u8> {
+        let Found { items, has_more, gaps } = found.into();
+        let mut values = items.iter().map(self.json);
+        match format {
+            Format::Json => match self.layout {
+                JsonLayout::Lines => values.try_for_each(|value| output.json_line(&value))?,
+                JsonLayout::Array => output.json(&Value::from_iter(values))?,
+                JsonLayout::Object(name) => output.json(
+                    &json!({name: Value::from_iter(values), "more": has_more, "silent_regions": gaps.silent}),
+                )?,
+            },
+            Format::Table => match self.when_empty.filter(|_| items.is_empty()) {
+                None => output.table(&(self.table)(&items))?,
+                Some(text) if gaps.silent.is_empty() => output.prose(text)?,
+                // The missing regions may have items.
+                Some(_) => {}
+            },
+        }
+        if has_more {
+            tell((self.when_cut)(items.len()));
+        }
+        gaps.check()
+    }
+}
+
+impl<T> Found<T> {
+    /// Fetches pages until they have more than `limit` items. Continues after regions that don't respond. An error says
+    /// that `action` has failed.
+    pub async fn fetch<Q: PageRequest<Page: Page<Item = T>>>(
+        client: &Client,
+        action: &str,
+        request: Q,
         limit: usize,
         send: impl AsyncFn(Q) -> Result<Response<Q::Page>, Status>,
-    ) -> Result<Response<Vec<<Q::Page as Page>::Item>>, Status> {
-        let mut items = Vec::new();
-        while items.len() <= limit
-            && let Some(page) = self.next(&send).await
-        {
-            items.extend(page?.into_inner().into_items());
-        }
-        Ok(Response::new(items))
+    ) -> anyhow::Result<Self> {
+        let mut pager = Pager::new(request);
+        let items = response_of_read(pager.items(limit, send).await, client, action)?;
+        Ok(Self::first(items, limit, pager.gaps))
+    }
+
+    /// Keeps the first `limit` items.
+    pub fn first(mut items: Vec<T>, limit: usize, gaps: Gaps) -> Self {
+        let has_more = items.len() > limit;
+        items.truncate(limit);
+        Self { items, has_more, gaps }
+    }
+
+    /// Returns the items. Fails if regions are missing.
+    pub fn without_gaps(self) -> anyhow::Result<Vec<T>> {
+        self.gaps.check().map(|_| self.items)
+    }
+}
+
+impl<T> From<Vec<T>> for Found<T> {
+    fn from(items: Vec<T>) -> Self {
+        Self { items, has_more: false, gaps: Gaps::default() }
     }
 }
 
@@ -61,62 +135,44 @@ pub fn limit_of(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
 
-/// Returns the size of a page that has the `wanted` items, and one more that shows whether others follow.
-pub fn page_size_for(wanted: usize, page_size_max: usize) -> u32 {
-    wanted.saturating_add(1).min(page_size_max) as u32
+/// Says that a listing has ended at its limit, after `shown` items.
+pub fn only_first(shown: usize) -> String {
+    format!("only the first {} are shown; use --limit 0 to list all", grouped(shown as u64))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use afdg_proto::{
-        pb::admin::{GetActivityRequest, GetActivityResponse, ListAgentsRequest, ListAgentsResponse},
-        status::of_grid_error,
-    };
-    use afdg_types::{GridError, Reason};
+    use crate::output::testing::printed;
 
-    /// Has an empty page, a page with one agent, a silent region, and another page with one agent.
-    async fn send(request: ListAgentsRequest) -> Result<Response<ListAgentsResponse>, Status> {
-        let (agents, token) = match request.page_token.as_str() {
-            "" => (Vec::new(), "a"),
-            "a" => (vec!["a".to_owned()], "silent"),
-            "b" => (vec!["b".to_owned()], ""),
-            _ => {
-                let error = GridError::new(Reason::NoLeader, "no leader");
-                return Err(of_grid_error(&error.with("silent_region", 7).with("next_page_token", "b")));
-            }
-        };
-        Ok(Response::new(ListAgentsResponse { agents, next_page_token: token.to_owned() }))
+    const LINES: Listing<u8> = Listing::lines(&table, &|number| json!(number));
+
+    fn table(numbers: &[u8]) -> Table {
+        Table::of(numbers).column("#NUMBER", |number| number).build()
     }
 
-    #[tokio::test]
-    async fn a_listing_ends_beyond_its_limit_and_notes_the_silent_regions_before_that() {
-        for (limit, agents, silent) in
-            [(0, &["a"][..], &[][..]), (1, &["a", "b"], &[7]), (9, &["a", "b"], &[7])]
-        {
-            let mut listing = Listing::new(ListAgentsRequest::default());
-            assert_eq!(listing.items(limit, send).await.unwrap().into_inner(), agents, "{limit}");
-            assert_eq!(listing.gaps.silent, silent, "{limit}");
-        }
+    fn shown(listing: Listing<u8>, found: Found<u8>, format: Format) -> String {
+        printed(|output| {
+            let has_gaps = !found.gaps.silent.is_empty();
+            assert_eq!(listing.print(found, format, output).is_err(), has_gaps);
+            Ok(())
+        })
     }
 
-    #[tokio::test]
-    async fn other_errors_end_a_listing() {
-        let mut listing = Listing::new(ListAgentsRequest::default());
-        assert!(listing.items(9, async |_| Err(Status::unavailable("down"))).await.is_err());
+    #[test]
+    fn each_format_shows_the_items_up_to_the_limit_although_a_region_is_missing() {
+        let found = || Found::first(vec![1, 2, 3], 2, Gaps { silent: vec![7] });
+        let json = |listing| serde_json::from_str::<Value>(&shown(listing, found(), Format::Json)).unwrap();
+        assert_eq!(shown(LINES, found(), Format::Table), "NUMBER\n     1\n     2\n");
+        assert_eq!(shown(LINES, found(), Format::Json), "1\n2\n");
+        assert_eq!(json(Listing::array(LINES.table, LINES.json)), json!([1, 2]));
+        assert_eq!(json(LINES.in_field("all")), json!({"all": [1, 2], "more": true, "silent_regions": [7]}));
     }
 
-    #[tokio::test]
-    async fn the_missing_regions_of_all_pages_are_noted() {
-        let send = async |request: GetActivityRequest| {
-            let page = match request.page_token.as_str() {
-                "" => GetActivityResponse { silent_regions: vec![3], ..Page::empty("more".to_owned()) },
-                _ => GetActivityResponse { silent_regions: vec![2, 3], ..Default::default() },
-            };
-            Ok(Response::new(page))
-        };
-        let mut listing = Listing::new(GetActivityRequest::default());
-        listing.items(9, send).await.unwrap();
-        assert_eq!(listing.gaps.silent, [2, 3]);
+    #[test]
+    fn only_a_complete_table_claims_that_nothing_was_found() {
+        assert_eq!(shown(LINES, Vec::new().into(), Format::Table), "none found\n");
+        assert_eq!(shown(LINES, Vec::new().into(), Format::Json), "");
+        assert_eq!(shown(LINES, Found::first(Vec::new(), 1, Gaps { silent: vec![7] }), Format::Table), "");
     }
 }

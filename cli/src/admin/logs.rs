@@ -3,10 +3,11 @@
 use super::{
     check_names,
     gaps::is_unknown_type,
+    listing::Listing,
     message::{agent_field, id_field},
 };
 use crate::{
-    arguments::{EndpointArgs, Format, OutputArgs},
+    arguments::{EndpointArgs, OutputArgs},
     client::{Client, response_of_read},
     failure::tell,
     output::{Output, Table, Tone, utc},
@@ -19,6 +20,9 @@ use serde_json::json;
 
 /// The limit of `ListLogLines`.
 const LINES_MAX: u32 = 1_000;
+
+const LISTING: Listing<LogLine> =
+    Listing::lines(&table, &as_json).when_empty("no lines found; a node forgets its lines when it restarts");
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
@@ -63,8 +67,9 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
         check_names(&client, &request.agent, &request.r#type, "").await?;
     }
     let found = response_of_read(found, &client, "read the handlers' log")?;
-    print(&found.lines, args.output.output, output)?;
-    if found.lines.len() >= request.limit as usize {
+    let is_full = found.lines.len() >= request.limit as usize;
+    LISTING.print(found.lines, args.output.output, output)?;
+    if is_full {
         let advice = if request.limit < LINES_MAX { "raise --limit" } else { "select fewer lines" };
         tell(format_args!("there may be older lines; {advice} to see them"));
     }
@@ -75,43 +80,38 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(process::EXIT_OK)
 }
 
-fn print(lines: &[LogLine], format: Format, output: &mut Output) -> std::io::Result<()> {
-    if format == Format::Json {
-        return lines.iter().try_for_each(|line| {
-            output.json_line(&json!({
-                "at_ms": line.at_ms, "level": line.level, "agent": line.agent, "method": line.method,
-                "message_id": line.message_id, "text": line.text,
-            }))
-        });
-    }
-    if lines.is_empty() {
-        return output.line("no lines found; a node forgets its lines when it restarts");
-    }
-    let mut table = Table::new(&["TIME", "LEVEL", "AGENT", "METHOD", "ID?", "TEXT"]);
-    for line in lines {
-        table.row([&utc(line.at_ms), &line.level, &line.agent, &line.method, &line.message_id, &line.text]);
-        let tone = match line.level.as_str() {
+fn table(lines: &[LogLine]) -> Table {
+    Table::of(lines)
+        .column("TIME", |line| utc(line.at_ms))
+        .column("LEVEL", |line| &line.level)
+        .tinted(|line| match line.level.as_str() {
             "error" => Tone::Bad,
             "warn" => Tone::Warning,
             _ => Tone::Plain,
-        };
-        table.tint("LEVEL", tone);
-    }
-    output.table(&table)
+        })
+        .column("AGENT", |line| &line.agent)
+        .column("METHOD", |line| &line.method)
+        .column("ID?", |line| &line.message_id)
+        .column("TEXT", |line| &line.text)
+        .build()
+}
+
+fn as_json(LogLine { at_ms, level, agent, method, message_id, text, .. }: &LogLine) -> serde_json::Value {
+    json!({"at_ms": at_ms, "level": level, "agent": agent, "method": method, "message_id": message_id, "text": text})
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::testing::printed;
+    use crate::{arguments::Format, output::testing::printed};
 
     #[test]
     fn a_text_cannot_forge_a_line() {
         let lines =
             [LogLine { level: "info".to_owned(), text: "a\nb\u{1b}".to_owned(), ..Default::default() }];
-        let table = printed(|output| Ok(print(&lines, Format::Table, output)?));
+        let table = printed(|output| LISTING.print(lines.to_vec(), Format::Table, output).map(drop));
         assert!(table.lines().count() == 2 && table.ends_with("a\\nb\\u{1b}\n"), "{table}");
-        let json = printed(|output| Ok(print(&lines, Format::Json, output)?));
+        let json = printed(|output| LISTING.print(lines.to_vec(), Format::Json, output).map(drop));
         assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["text"], lines[0].text);
     }
 }

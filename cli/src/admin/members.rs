@@ -198,7 +198,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     let planned = response_of_change(done, &client, format_args!("drain {}", names(&drained)))?.moves;
     warn(warning);
     if dry_run {
-        print_moves(&planned, &known, output)?;
+        output.table(&moves_table(&planned, &known))?;
         if topology::status(&client).await?.regions_per_node > 0 {
             output.prose("The catalog may also merge regions, since fewer nodes need fewer of them.")?;
         }
@@ -261,14 +261,12 @@ fn warn(warning: Option<String>) {
     }
 }
 
-fn print_moves(moves: &[PlannedMove], nodes: &[Node], output: &mut Output) -> anyhow::Result<()> {
-    let name = |id| label(nodes, id);
-    let mut table = Table::new(&["#REGION", "FROM", "TO"]);
-    for planned in moves {
-        table.row([planned.region.to_string(), name(planned.from_node), name(planned.to_node)]);
-    }
-    output.table(&table)?;
-    Ok(())
+fn moves_table(moves: &[PlannedMove], nodes: &[Node]) -> Table {
+    Table::of(moves)
+        .column("#REGION", |planned| planned.region)
+        .column("FROM", |planned| label(nodes, planned.from_node))
+        .column("TO", |planned| label(nodes, planned.to_node))
+        .build()
 }
 
 pub async fn undrain(args: UndrainArgs, output: &mut Output) -> anyhow::Result<()> {

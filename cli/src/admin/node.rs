@@ -1,12 +1,13 @@
 //! `afdg node`: region nodes.
 
 use super::{
+    listing::Listing,
     members::{self, DrainArgs, ForgetArgs, UndrainArgs},
     node_names::{find, label},
     topology,
 };
 use crate::{
-    arguments::{EndpointArgs, Format, OutputArgs},
+    arguments::{EndpointArgs, Format, ListArgs, OutputArgs},
     client::Client,
     output::{Output, Table, Tone, bytes},
 };
@@ -28,12 +29,7 @@ enum NodeCommand {
 
 Example:
   afdg node list -o json | jq '.[] | select(.state != \"live\")'")]
-    List {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ListArgs),
     /// Show a region node
     #[command(after_help = "Example:\n  afdg node describe node-1")]
     Describe {
@@ -76,12 +72,9 @@ if the node starts again after it was drained completely and was dead.")]
 
 pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        NodeCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let nodes = topology::nodes(&Client::connect(&endpoint).await?).await?;
-            match format {
-                Format::Json => output.json(&nodes.iter().map(as_json).collect::<Vec<_>>())?,
-                Format::Table => output.table(&table(&nodes))?,
-            }
+        NodeCommand::List(args) => {
+            let nodes = topology::nodes(&Client::connect(&args.endpoint).await?).await?;
+            Listing::array(&table, &as_json).print(nodes, args.output.output, output)?;
         }
         NodeCommand::Describe { node, endpoint, output: OutputArgs { output: format } } => {
             let nodes = topology::nodes(&Client::connect(&endpoint).await?).await?;
@@ -141,36 +134,20 @@ pub fn tone(node: &Node) -> Tone {
 }
 
 fn table(nodes: &[Node]) -> Table {
-    let mut table = Table::new(&[
-        "NAME",
-        "STATE",
-        "ADDRESS?",
-        "ZONE?",
-        "#REPLICAS",
-        "#LEADS",
-        "#WAL?",
-        "#MEMORY",
-        "#DISK FREE",
-        "#SEEN?",
-    ]);
-    for node in nodes.iter().filter(|node| !node.has_left) {
-        table.row([
-            label(nodes, node.id),
-            state(node),
-            node.address.clone(),
-            node.zone.clone(),
-            node.replicas.to_string(),
-            node.leaders.to_string(),
-            bytes(node.wal_bytes),
-            memory(node),
-            free(node),
-            seen(node),
-        ]);
-        table
-            .tint("STATE", tone(node))
-            .tint("DISK FREE", if node.disk_is_short { Tone::Bad } else { Tone::Plain });
-    }
-    table
+    Table::of(nodes.iter().filter(|node| !node.has_left))
+        .column("NAME", |node| label(nodes, node.id))
+        .column("STATE", state)
+        .tinted(tone)
+        .column("ADDRESS?", |node| &node.address)
+        .column("ZONE?", |node| &node.zone)
+        .column("#REPLICAS", |node| node.replicas)
+        .column("#LEADS", |node| node.leaders)
+        .column("#WAL?", |node| bytes(node.wal_bytes))
+        .column("#MEMORY", memory)
+        .column("#DISK FREE", free)
+        .tinted(|node| Tone::bad_if(node.disk_is_short))
+        .column("#SEEN?", seen)
+        .build()
 }
 
 /// Returns the memory of the node's process. The last report of a node that is not live says nothing about it.

@@ -2,6 +2,7 @@
 
 use super::{
     cancel::{self, CancelArgs},
+    listing::Listing,
     members::{self, MoveArgs},
     node_names::{find, label, name},
     recover::{self, RecoverArgs},
@@ -9,7 +10,7 @@ use super::{
     shifts, topology,
 };
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, EndpointArgs, Format, ListArgs, OutputArgs},
     client::{Client, response_of_change},
     output::{Output, Table, Tone, bytes, entries, grouped},
 };
@@ -27,12 +28,7 @@ pub struct RegionArgs {
 #[derive(Subcommand, Debug)]
 enum RegionCommand {
     /// List regions with their slots, replicas and leaders
-    List {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ListArgs),
     /// Show a region
     #[command(after_help = "Example:\n  afdg region describe 3")]
     Describe {
@@ -109,19 +105,17 @@ struct TransferArgs {
 
 pub async fn run(args: RegionArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        RegionCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let client = Client::connect(&endpoint).await?;
+        RegionCommand::List(args) => {
+            let client = Client::connect(&args.endpoint).await?;
             let (listed, nodes) =
                 tokio::try_join!(topology::regions_with_changes(&client), topology::nodes(&client))?;
-            let regions = &listed.regions;
-            match format {
-                Format::Json => {
-                    output.json(&regions.iter().map(|region| as_json(region, &nodes)).collect::<Vec<_>>())?
-                }
-                Format::Table => {
-                    output.table(&table(regions, &nodes))?;
-                    print_changes(&listed, output)?;
-                }
+            Listing::array(&|regions| table(regions, &nodes), &|region| as_json(region, &nodes)).print(
+                listed.regions.clone(),
+                args.output.output,
+                output,
+            )?;
+            if args.output.output == Format::Table {
+                print_changes(&listed, output)?;
             }
         }
         RegionCommand::Describe { region, endpoint, output: OutputArgs { output: format } } => {
@@ -235,35 +229,20 @@ fn followers(region: &Region, nodes: &[Node]) -> Vec<String> {
 }
 
 fn table(regions: &[Region], nodes: &[Node]) -> Table {
-    let mut table = Table::new(&[
-        "#REGION",
-        "STATE",
-        "#SLOTS?",
-        "#SIZE?",
-        "REPLICAS",
-        "LEADER",
-        "#TERM?",
-        "#APPLIED?",
-        "#LAG",
-        "#ACTIVE",
-    ]);
-    for region in regions {
-        table.row([
-            region.id.to_string(),
-            state(region).to_owned(),
-            grouped(shifts::count(&region.slots)),
-            size(region),
-            replicas(region, nodes),
-            label(nodes, region.leader),
-            region.term.to_string(),
-            region.applied_index.to_string(),
-            lag(region),
-            grouped(region.agents_active),
-        ]);
-        let lag_tone = if region.followers.iter().any(is_lost) { Tone::Bad } else { Tone::Plain };
-        table.tint("STATE", tone(region)).tint("LAG", lag_tone);
-    }
-    table
+    Table::of(regions)
+        .column("#REGION", |region| region.id)
+        .column("STATE", state)
+        .tinted(tone)
+        .column("#SLOTS?", |region| grouped(shifts::count(&region.slots)))
+        .column("#SIZE?", size)
+        .column("REPLICAS", |region| replicas(region, nodes))
+        .column("LEADER", |region| label(nodes, region.leader))
+        .column("#TERM?", |region| region.term)
+        .column("#APPLIED?", |region| region.applied_index)
+        .column("#LAG", lag)
+        .tinted(|region| Tone::bad_if(region.followers.iter().any(is_lost)))
+        .column("#ACTIVE", |region| grouped(region.agents_active))
+        .build()
 }
 
 fn fields(region: &Region, nodes: &[Node]) -> Table {

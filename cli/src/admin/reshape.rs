@@ -147,12 +147,12 @@ impl Change {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["#FROM", "#TO", "#SLOTS", "RANGES"]);
-        for Shift { from_region, to_region, slots, .. } in &self.shifts {
-            let count = grouped(shifts::count(slots));
-            table.row([from_region.to_string(), to_region.to_string(), count, shifts::ranges(slots)]);
-        }
-        table
+        Table::of(&self.shifts)
+            .column("#FROM", |shift| shift.from_region)
+            .column("#TO", |shift| shift.to_region)
+            .column("#SLOTS", |shift| grouped(shifts::count(&shift.slots)))
+            .column("RANGES", |shift| shifts::ranges(&shift.slots))
+            .build()
     }
 
     /// Waits for the end, and calls `tell` whenever the progress changes. Failed requests are repeated, because a change

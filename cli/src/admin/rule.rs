@@ -1,12 +1,12 @@
 //! `afdg rule`: access rules.
 
-use super::rule_file;
+use super::{listing::Listing, rule_file};
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, EndpointArgs, Format, ListArgs, OutputArgs},
     call::fetch_types,
     client::{Client, response_of_change, response_of_read},
     failure::usage,
-    output::{Output, Table},
+    output::{Output, Table, or_dash},
 };
 use afdg_declarations::Declarations;
 use afdg_proto::{
@@ -28,10 +28,13 @@ use afdg_types::{
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
 use serde_json::json;
-use std::time::Duration;
+use std::{num::NonZero, time::Duration};
 
 /// Short, because `afdg status` also has to work on an impaired grid.
 const OPENNESS_TIME_MAX: Duration = Duration::from_secs(2);
+
+const LISTING: Listing<Rule> =
+    Listing::array(&table, &as_json).when_empty("There are no rules: everyone may do everything.");
 
 #[derive(Args, Debug)]
 #[command(after_help = "Callers may only do what a rule allows. A change that would leave you without
@@ -66,12 +69,7 @@ pub struct RuleArgs {
 #[derive(Subcommand, Debug)]
 enum RuleCommand {
     /// List the access rules, and show who you are
-    List {
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ListArgs),
     /// Add a rule, which allows some callers something
     Add(AddArgs),
     /// Replace all rules by those of a file
@@ -200,14 +198,12 @@ pub(super) enum Allow {
 
 pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        RuleCommand::List { endpoint, output: format } => {
+        RuleCommand::List(ListArgs { endpoint, output: format }) => {
             let client = Client::connect(&endpoint).await?;
             let listed = list(&client).await?;
-            if format.output == Format::Table && listed.partial && listed.rules.is_empty() {
-                output.line("No rule allows you anything.")?;
-            } else {
-                print(&listed.rules, format.output, output)?;
-            }
+            let listing =
+                if listed.partial { LISTING.when_empty("No rule allows you anything.") } else { LISTING };
+            listing.print(listed.rules, format.output, output)?;
             if format.output == Format::Table {
                 let partial = if listed.partial { " These are only the rules for you." } else { "" };
                 output.line(format_args!("You are '{}'.{partial}", listed.identity))?;
@@ -296,46 +292,38 @@ async fn change(
     format: OutputArgs,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let actor = actor.checked()?;
-    print(&send(&Client::connect(endpoint).await?, change, actor).await?, format.output, output)
+    let (actor, reason) = actor.checked()?;
+    let rules = send(&Client::connect(endpoint).await?, change, actor, reason).await?;
+    LISTING.print(rules, format.output, output).map(drop)
 }
 
 /// Returns the rules after the change.
 pub(super) async fn send(
     client: &Client,
     change: Change,
-    (actor, reason): (String, String),
+    actor: String,
+    reason: String,
 ) -> anyhow::Result<Vec<Rule>> {
     let request = ChangeRulesRequest { change: Some(change), actor, reason, identity: String::new() };
     let changed = client.cluster().change_rules(request).await;
     Ok(response_of_change(changed, client, "change the access rules")?.rules)
 }
 
-fn print(rules: &[Rule], format: Format, output: &mut Output) -> anyhow::Result<()> {
-    match format {
-        Format::Json => output.json(&rules.iter().map(as_json).collect::<Vec<_>>())?,
-        Format::Table if rules.is_empty() => {
-            output.line("There are no rules: everyone may do everything.")?
-        }
-        Format::Table => {
-            let mut table = Table::new(&["#RULE", "WHO", "MAY", "NAMES", "METHODS", "#PER SECOND"]);
-            for rule in rules {
-                let methods =
-                    if rule.methods.is_empty() { "public".to_owned() } else { rule.methods.join(", ") };
-                let limit =
-                    if rule.per_second_max == 0 { "-".to_owned() } else { rule.per_second_max.to_string() };
-                let (agents, methods, limit) = match rule.allows() {
-                    Permission::Call => (rule.agents.clone(), methods, limit),
-                    _ if !rule.names.is_empty() => (rule.names.clone(), "-".to_owned(), "-".to_owned()),
-                    _ => ("-".to_owned(), "-".to_owned(), "-".to_owned()),
-                };
-                let may = word(rule.allows()).to_owned();
-                table.row([rule.number.to_string(), rule.who.clone(), may, agents, methods, limit]);
-            }
-            output.table(&table)?;
-        }
-    }
-    Ok(())
+fn table(rules: &[Rule]) -> Table {
+    Table::of(rules)
+        .column("#RULE", |rule| rule.number)
+        .column("WHO", |rule| &rule.who)
+        .column("MAY", |rule| word(rule.allows()))
+        .column("NAMES", |rule| {
+            or_dash([&rule.agents, &rule.names].into_iter().find(|names| !names.is_empty()))
+        })
+        .column("METHODS", |rule| match rule.allows() {
+            Permission::Call if rule.methods.is_empty() => "public".to_owned(),
+            Permission::Call => rule.methods.join(", "),
+            _ => "-".to_owned(),
+        })
+        .column("#PER SECOND", |rule| or_dash(NonZero::new(rule.per_second_max)))
+        .build()
 }
 
 fn word(permission: Permission) -> &'static str {

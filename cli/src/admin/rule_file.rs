@@ -88,7 +88,7 @@ pub async fn run(args: ApplyArgs, output: &mut Output) -> anyhow::Result<()> {
     for (verb, changes) in verbs.into_iter().zip([&added, &removed]) {
         for (text, change) in changes {
             if !dry_run {
-                rule::send(&client, change.clone(), (actor.clone(), reason.clone())).await?;
+                rule::send(&client, change.clone(), actor.clone(), reason.clone()).await?;
             }
             if args.output.output == Format::Table {
                 output.line(format_args!("{verb}: {text}"))?;

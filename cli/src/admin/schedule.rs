@@ -2,12 +2,11 @@
 
 use super::{
     check_names,
-    gaps::{Gaps, tell_more},
-    listing::{Listing, limit_of},
+    listing::{Found, Listing, limit_of},
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{Client, response_of_change, response_of_read},
+    client::{Client, response_of_change},
     failure::{Usage, tell, usage},
     output::{Output, Table, grouped, utc},
 };
@@ -19,6 +18,8 @@ use afdg_runtime::process;
 use afdg_types::{AgentRef, limits::LIST_SCHEDULES_MAX};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+
+const LISTING: Listing<Schedule> = Listing::lines(&table, &as_json);
 
 #[derive(Args, Debug)]
 pub struct ScheduleArgs {
@@ -114,78 +115,38 @@ pub async fn run(args: ScheduleArgs, output: &mut Output) -> anyhow::Result<u8> 
         ScheduleCommand::List { limit, filter, endpoint, output: OutputArgs { output: format } } => {
             let filter = filter.filter()?;
             let client = Client::connect(&endpoint).await?;
-            list(&client, filter, limit, format, output).await
+            LISTING.print(fetch(&client, filter, limit_of(limit)).await?, format, output)
         }
         ScheduleCommand::Cancel(args) => cancel(args, output).await,
     }
 }
 
-/// Returns the matching schedules. Stops after the page with which their number exceeds `limit`.
-pub async fn fetch(client: &Client, filter: ScheduleFilter, limit: usize) -> anyhow::Result<Vec<Schedule>> {
-    let (found, gaps) = fetch_available(client, filter, limit).await?;
-    gaps.check().map(|_| found)
-}
-
-/// Like [`fetch`], but continues after regions that don't respond.
-async fn fetch_available(
-    client: &Client,
-    filter: ScheduleFilter,
-    limit: usize,
-) -> anyhow::Result<(Vec<Schedule>, Gaps)> {
-    let mut listing = Listing::new(ListSchedulesRequest {
+/// Returns at most `limit` matching schedules.
+pub async fn fetch(client: &Client, filter: ScheduleFilter, limit: usize) -> anyhow::Result<Found<Schedule>> {
+    let request = ListSchedulesRequest {
         filter: Some(filter.clone()),
         page_size: LIST_SCHEDULES_MAX,
         ..Default::default()
-    });
-    let found = listing.items(limit, async |request| client.schedules().list_schedules(request).await).await;
-    let found = response_of_read(found, client, "list schedules")?;
-    if found.is_empty() {
+    };
+    let send = async |request| client.schedules().list_schedules(request).await;
+    let found = Found::fetch(client, "list schedules", request, limit, send).await?;
+    if found.items.is_empty() {
         check_names(client, &filter.agent, &filter.r#type, "").await?;
     }
-    Ok((found, listing.gaps))
+    Ok(found)
 }
 
-async fn list(
-    client: &Client,
-    filter: ScheduleFilter,
-    limit: usize,
-    format: Format,
-    output: &mut Output,
-) -> anyhow::Result<u8> {
-    let limit = limit_of(limit);
-    let (mut found, gaps) = fetch_available(client, filter, limit).await?;
-    let more = found.len() > limit;
-    found.truncate(limit);
-    print(&found, format, output)?;
-    if more {
-        tell_more(found.len());
-    }
-    gaps.check()
-}
-
-fn print(schedules: &[Schedule], format: Format, output: &mut Output) -> anyhow::Result<()> {
-    if format == Format::Json {
-        return schedules.iter().try_for_each(|schedule| Ok(output.json_line(&as_json(schedule))?));
-    }
-    if schedules.is_empty() {
-        output.line("none found")?;
-        return Ok(());
-    }
-    let mut table = Table::new(&["AGENT", "NAME", "WHEN", "NEXT", "MISSED", "TO", "METHOD", "#SENT"]);
-    for schedule in schedules {
-        table.row([
-            schedule.agent.clone(),
-            schedule.name.clone(),
-            when(schedule),
-            utc(schedule.next_due_ms),
-            schedule.missed.clone(),
-            if schedule.to == schedule.agent { "itself".to_owned() } else { schedule.to.clone() },
-            schedule.method.clone(),
-            grouped(schedule.fired),
-        ]);
-    }
-    output.table(&table)?;
-    Ok(())
+fn table(schedules: &[Schedule]) -> Table {
+    Table::of(schedules)
+        .column("AGENT", |schedule| &schedule.agent)
+        .column("NAME", |schedule| &schedule.name)
+        .column("WHEN", when)
+        .column("NEXT", |schedule| utc(schedule.next_due_ms))
+        .column("MISSED", |schedule| &schedule.missed)
+        .column("TO", |schedule| if schedule.to == schedule.agent { "itself" } else { &schedule.to })
+        .column("METHOD", |schedule| &schedule.method)
+        .column("#SENT", |schedule| grouped(schedule.fired))
+        .build()
 }
 
 /// Returns `true` for a schedule that is due only once, such as a named send.
@@ -242,12 +203,13 @@ async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<u8> {
     let mut filter = args.filter.filter()?;
     if let (Some(agent), Some(name)) = (&args.of, &args.name) {
         agent.parse::<AgentRef>().map_err(|error| Usage(error.to_string()))?;
-        (filter.agent, filter.name_prefix) = (agent.clone(), name.clone());
+        filter.agent = agent.clone();
+        filter.name_prefix = name.clone();
     }
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let mut found = fetch(&client, filter.clone(), usize::MAX).await?;
+    let mut found = fetch(&client, filter.clone(), usize::MAX).await?.without_gaps()?;
     if let (Some(agent), Some(name)) = (&args.of, &args.name) {
         found.retain(|schedule| schedule.name == *name);
         if found.is_empty() {
@@ -256,8 +218,9 @@ async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     if dry_run {
-        print(&found, args.output.output, output)?;
-        tell(format_args!("{} would be cancelled", grouped(found.len() as u64)));
+        let count = grouped(found.len() as u64);
+        LISTING.print(found, args.output.output, output)?;
+        tell(format_args!("{count} would be cancelled"));
         return Ok(process::EXIT_OK);
     }
     let (mut cancelled, command) = (0, Some(super::bulk_command(found.len())));
@@ -265,9 +228,14 @@ async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<u8> {
         let name =
             |schedule: &Schedule| ScheduleName { agent: schedule.agent.clone(), name: schedule.name.clone() };
         let schedules = part.iter().map(name).collect();
-        let (actor, reason) = (actor.clone(), reason.clone());
         let filter = args.of.is_none().then(|| filter.clone());
-        let request = CancelSchedulesRequest { schedules, actor, reason, filter, command };
+        let request = CancelSchedulesRequest {
+            schedules,
+            actor: actor.clone(),
+            reason: reason.clone(),
+            filter,
+            command,
+        };
         let done = client.schedules().cancel_schedules(request).await;
         cancelled += u64::from(response_of_change(done, &client, "cancel schedules")?.cancelled);
     }

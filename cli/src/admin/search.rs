@@ -2,8 +2,8 @@
 
 use super::{
     check_names,
-    gaps::tell_more,
-    listing::{Listing, limit_of, page_size_for},
+    listing::{Found, Listing, limit_of, only_first},
+    pager::{Pager, page_size_for},
 };
 use crate::{
     arguments::Format,
@@ -21,6 +21,9 @@ use std::cmp::Reverse;
 
 /// A scan of this many agents is long enough to suggest an index.
 const LONG_SCAN_AGENTS_MIN: u64 = 10_000;
+
+const LARGEST: Listing<FoundAgent> = Listing::lines(&sizes_table, &as_json)
+    .when_cut(|shown| format!("only the {} largest are shown; see --limit", grouped(shown as u64)));
 
 #[derive(Args, Debug)]
 pub struct SearchArgs {
@@ -60,13 +63,12 @@ pub async fn run(
         page_size: page_size_for(limit, LIST_AGENTS_MAX as usize),
     };
     let progress = ProgressBar::new_spinner();
-    let mut search =
-        Search { client, listing: Listing::new(request.clone()), tally: Tally::default(), progress };
+    let mut search = Search { client, pager: Pager::new(request.clone()), tally: Tally::default(), progress };
     let shown = match args.largest {
         true => search.print_largest(limit, format, output).await?,
         false => search.print_matching(limit, format, output).await?,
     };
-    if shown == 0 && search.listing.gaps.silent.is_empty() {
+    if shown == 0 && search.pager.gaps.silent.is_empty() {
         tell(search.tally.why_empty());
         for value in request.conditions.iter().filter_map(|condition| text_like_number(condition)) {
             tell(format_args!("{value} was compared as a text; write a number like 1500 or -0.5"));
@@ -82,12 +84,12 @@ pub async fn run(
             "an index makes such a search faster, unless very many agents match:\n  {command}"
         ));
     }
-    search.listing.gaps.check()
+    search.pager.gaps.check()
 }
 
 struct Search<'a> {
     client: &'a Client,
-    listing: Listing<SearchAgentsRequest>,
+    pager: Pager<SearchAgentsRequest>,
     tally: Tally,
     /// Hidden unless standard error is a terminal.
     progress: ProgressBar,
@@ -116,7 +118,7 @@ impl Search<'_> {
         }
         self.progress.finish_and_clear();
         if count > limit {
-            tell_more(limit);
+            tell(only_first(limit));
         }
         Ok(count.min(limit))
     }
@@ -128,34 +130,24 @@ impl Search<'_> {
         format: Format,
         output: &mut Output,
     ) -> anyhow::Result<usize> {
-        let (mut largest, mut has_more) = (Vec::new(), false);
+        let mut largest = Found::from(Vec::new());
         while let Some(page) = self.next_page().await? {
-            largest.extend(page);
-            largest.sort_by_key(|found| Reverse(found.bytes));
-            has_more |= largest.len() > limit;
-            largest.truncate(limit);
+            largest.items.extend(page);
+            largest.items.sort_by_key(|found| Reverse(found.bytes));
+            largest.has_more |= largest.items.len() > limit;
+            largest.items.truncate(limit);
         }
         self.progress.finish_and_clear();
-        match format {
-            Format::Json => largest.iter().try_for_each(|found| output.json_line(&as_json(found)))?,
-            Format::Table if largest.is_empty() => {}
-            Format::Table => {
-                let mut table = Table::new(&["#SIZE", "AGENT"]);
-                for found in &largest {
-                    table.row([&bytes(found.bytes), &found.agent]);
-                }
-                output.table(&table)?;
-                if has_more {
-                    tell(format_args!("only the {} largest are shown; see --limit", grouped(limit as u64)));
-                }
-            }
+        let shown = largest.items.len();
+        if shown > 0 {
+            LARGEST.print(largest, format, output)?;
         }
-        Ok(largest.len())
+        Ok(shown)
     }
 
     async fn next_page(&mut self) -> anyhow::Result<Option<Vec<FoundAgent>>> {
         let send = async |request| self.client.agents().search_agents(request).await;
-        let Some(page) = self.listing.next(send).await else { return Ok(None) };
+        let Some(page) = self.pager.next(send).await else { return Ok(None) };
         let page = response_of_read(page, self.client, "search agents")?;
         self.tally.add(&page);
         self.progress.set_message(format!("{} agents checked", grouped(self.tally.checked)));
@@ -229,6 +221,13 @@ fn index_command(request: &SearchAgentsRequest) -> Option<String> {
         "" => format!("afdg index create TYPE {path}, and then search with --type"),
         agent_type => format!("afdg index create {agent_type} {path}"),
     })
+}
+
+fn sizes_table(agents: &[FoundAgent]) -> Table {
+    Table::of(agents)
+        .column("#SIZE", |found| bytes(found.bytes))
+        .column("AGENT", |found| &found.agent)
+        .build()
 }
 
 fn as_json(found: &FoundAgent) -> Value {

@@ -1,13 +1,14 @@
 //! `afdg cluster servers`: all processes of the grid, with their versions.
 
-use super::{node, topology};
+use super::{listing::Listing, node, topology};
 use crate::{
-    arguments::Format,
+    arguments::ListArgs,
     client::Client,
     output::{Output, Table, bytes},
 };
 use afdg_proto::pb::admin::{GetStatusResponse, Node};
 use serde::Serialize;
+use serde_json::json;
 
 /// Extensions report once a second.
 const SILENT_AFTER_MS: u64 = 5_000;
@@ -23,14 +24,10 @@ struct Server {
     worker_memory_bytes: u64,
 }
 
-pub async fn run(client: &Client, format: Format, output: &mut Output) -> anyhow::Result<()> {
-    let (status, nodes) = tokio::try_join!(topology::status(client), topology::nodes(client))?;
-    let servers = list(&status, &nodes);
-    match format {
-        Format::Json => output.json(&servers)?,
-        Format::Table => output.table(&table(servers))?,
-    }
-    Ok(())
+pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let client = Client::connect(&args.endpoint).await?;
+    let (status, nodes) = tokio::try_join!(topology::status(&client), topology::nodes(&client))?;
+    Listing::array(&table, &|server| json!(server)).print(list(&status, &nodes), args.output.output, output)
 }
 
 fn list(status: &GetStatusResponse, nodes: &[Node]) -> Vec<Server> {
@@ -68,22 +65,17 @@ fn list(status: &GetStatusResponse, nodes: &[Node]) -> Vec<Server> {
     catalog.chain(nodes).chain(extensions).collect()
 }
 
-fn table(servers: Vec<Server>) -> Table {
-    let mut table = Table::new(&["ROLE", "NAME", "STATE", "VERSION", "WORKERS", "ADDRESS?"]);
-    for Server { role, name, address, state, version, workers, worker_memory_bytes } in servers {
-        let workers = match (workers, worker_memory_bytes) {
+fn table(servers: &[Server]) -> Table {
+    Table::of(servers)
+        .column("ROLE", |server| server.role)
+        .column("NAME", |server| &server.name)
+        .column("STATE", |server| &server.state)
+        .column("VERSION", |server| server.version.as_deref().unwrap_or("unknown"))
+        .column("WORKERS", |server| match (server.workers, server.worker_memory_bytes) {
             (0, _) => "-".to_owned(),
             (count, 0) => count.to_string(),
             (count, memory) => format!("{count} ({})", bytes(memory)),
-        };
-        table.row([
-            role.to_owned(),
-            name,
-            state,
-            version.unwrap_or_else(|| "unknown".to_owned()),
-            workers,
-            address,
-        ]);
-    }
-    table
+        })
+        .column("ADDRESS?", |server| &server.address)
+        .build()
 }

@@ -1,5 +1,6 @@
 //! Limits of agent types and cluster settings: parsing of `name=value`, and output as a table or JSON.
 
+use super::listing::Listing;
 use crate::{
     arguments::Format,
     failure::usage,
@@ -55,32 +56,30 @@ pub fn sorted_changes(changes: Vec<Change>) -> anyhow::Result<(HashMap<String, u
 
 /// Prints settings. A table is followed by `legend`, which explains the `*`.
 pub fn print_settings(
-    settings: &[Setting],
+    settings: Vec<Setting>,
     legend: &str,
     format: Format,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    match format {
-        Format::Json => output.json(&settings.iter().map(setting_json).collect::<Vec<_>>())?,
-        Format::Table => {
-            output.table(&settings_table(settings))?;
-            output.line(legend)?;
-        }
+    Listing::array(&settings_table, &setting_json).print(settings, format, output)?;
+    if format == Format::Table {
+        output.line(legend)?;
     }
     Ok(())
 }
 
 /// Returns a table of settings, in which `*` marks those that an operator has set.
 pub fn settings_table(settings: &[Setting]) -> Table {
-    let mut table = Table::new(&["NAME", "#VALUE", "#DEFAULT", "#RANGE", "MEANING"]);
-    for setting in settings {
-        let mark = if setting.set { "* " } else { "" };
-        let value = format!("{mark}{}", grouped(setting.value));
-        let range = format!("{} to {}", grouped(setting.min), grouped(setting.max));
-        table.row([setting.name.clone(), value, grouped(setting.default), range, setting.meaning.clone()]);
-        table.tint("VALUE", if setting.set { Tone::Warning } else { Tone::Plain });
-    }
-    table
+    Table::of(settings)
+        .column("NAME", |setting| &setting.name)
+        .column("#VALUE", |setting| {
+            format!("{}{}", if setting.set { "* " } else { "" }, grouped(setting.value))
+        })
+        .tinted(|setting| if setting.set { Tone::Warning } else { Tone::Plain })
+        .column("#DEFAULT", |setting| grouped(setting.default))
+        .column("#RANGE", |setting| format!("{} to {}", grouped(setting.min), grouped(setting.max)))
+        .column("MEANING", |setting| &setting.meaning)
+        .build()
 }
 
 pub fn setting_json(setting: &Setting) -> serde_json::Value {

@@ -302,8 +302,7 @@ fn print(
         fields.field("lagging", lag(server));
     }
     output.table(&fields)?;
-    output.line("")?;
-    output.table(&catalog::table(&status.catalog))?;
+    output.section(&catalog::table(&status.catalog))?;
     Ok(())
 }
 

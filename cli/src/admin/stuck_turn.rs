@@ -1,6 +1,6 @@
 //! `afdg stuck-turn`: stuck turns, which have called other agents and can't finish.
 
-use super::dead_letter::{FilterArgs, Kind, SettleArgs, list, settle, show};
+use super::dead_letter::{Kind, ListArgs, SettleArgs, list, settle, show};
 use crate::{
     arguments::{EndpointArgs, OutputArgs},
     client::Client,
@@ -28,11 +28,7 @@ With -o json, prints one JSON object per line.")]
         #[arg(long, default_value_t = 100)]
         limit: usize,
         #[command(flatten)]
-        filter: FilterArgs,
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-        #[command(flatten)]
-        output: OutputArgs,
+        args: ListArgs,
     },
     /// Show a stuck turn with its calls and its request as JSON
     #[command(
@@ -62,10 +58,7 @@ Example:
 
 pub async fn run(args: StuckTurnArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        StuckTurnCommand::List { limit, filter, endpoint, output: OutputArgs { output: format } } => {
-            let client = Client::connect(&endpoint).await?;
-            list(&client, Kind::StuckTurn, &filter, limit, format, output).await
-        }
+        StuckTurnCommand::List { limit, args } => list(args, limit, Kind::StuckTurn, output).await,
         StuckTurnCommand::Show { name, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
             show(&client, Kind::StuckTurn, &name, format, output).await

@@ -11,6 +11,7 @@ pub use show::fetch;
 
 use crate::{
     admin::waiting::Waiting,
+    arguments::ListArgs,
     client::{Client, Purpose, response_of},
     output::Output,
 };
@@ -34,7 +35,8 @@ enum AppCommand {
     /// Create the key that signs an app's releases
     Key(key::KeyArgs),
     /// List the apps with their current releases
-    List(show::ListArgs),
+    #[command(after_help = "With -o json, prints one JSON object per line.")]
+    List(ListArgs),
     /// Show an app's releases, and their states on the nodes
     Releases(show::ReleasesArgs),
     /// Show what an app's code has logged and printed

@@ -5,9 +5,10 @@ use super::{
     app_name, ask,
 };
 use crate::{
-    arguments::{EndpointArgs, Format, OutputArgs},
+    admin::listing::Listing,
+    arguments::{EndpointArgs, Format, ListArgs, OutputArgs},
     client::{Client, Purpose},
-    output::{Output, Table, Tone, bytes, counted, grouped, utc},
+    output::{Output, Table, Tone, bytes, counted, grouped, or_dash, utc},
 };
 use afdg_program::apps::Machine;
 use afdg_proto::pb::admin::{App, DescribeAppRequest, ListAppsRequest, Release, release_on_node::State};
@@ -16,15 +17,6 @@ use afdg_runtime::process;
 use anyhow::ensure;
 use clap::Args;
 use serde_json::{Value, json};
-
-#[derive(Args, Debug)]
-#[command(after_help = "With -o json, prints one JSON object per line.")]
-pub struct ListArgs {
-    #[command(flatten)]
-    endpoint: EndpointArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
 
 #[derive(Args, Debug)]
 #[command(after_help = "WAITING counts the turns, workflows, retried sends and dead letters that a
@@ -60,27 +52,20 @@ pub async fn fetch(client: &Client, app: &str) -> anyhow::Result<Vec<App>> {
 
 pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
     let apps = fetch(&Client::connect(&args.endpoint).await?, "").await?;
-    if args.output.output == Format::Json {
-        apps.iter().try_for_each(|app| output.json_line(&as_json(app)))?;
-    } else if apps.is_empty() {
-        output.line("none found; see 'afdg deploy --help'")?;
-    } else {
-        let mut table = Table::new(&["APP", "#RELEASE", "DEPLOYED", "BY?", "TYPES"]);
-        for app in &apps {
-            match app.releases.iter().find(|release| release.number == app.current) {
-                Some(now) => table.row([
-                    &app.name,
-                    &now.number.to_string(),
-                    &utc(now.at_ms),
-                    &now.actor,
-                    &now.types.join(", "),
-                ]),
-                None => table.row([&app.name, "-", "being deployed", "-", "-"]),
-            };
-        }
-        output.table(&table)?;
-    }
-    Ok(process::EXIT_OK)
+    let listing = Listing::lines(&table, &as_json).when_empty("none found; see 'afdg deploy --help'");
+    listing.print(apps, args.output.output, output)
+}
+
+fn table(apps: &[App]) -> Table {
+    Table::of(apps.iter().map(|app| (app, app.releases.iter().find(|release| release.number == app.current))))
+        .column("APP", |(app, _)| &app.name)
+        .column("#RELEASE", |(_, current)| or_dash(current.map(|release| release.number)))
+        .column("DEPLOYED", |(_, current)| {
+            current.map_or("being deployed".to_owned(), |release| utc(release.at_ms))
+        })
+        .column("BY?", |(_, current)| or_dash(current.map(|release| &release.actor)))
+        .column("TYPES", |(_, current)| or_dash(current.map(|release| release.types.join(", "))))
+        .build()
 }
 
 pub async fn releases(args: ReleasesArgs, output: &mut Output) -> anyhow::Result<u8> {
@@ -127,26 +112,17 @@ pub async fn check(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 fn print_releases(app: &App, output: &mut Output) -> std::io::Result<()> {
-    let mut table =
-        Table::new(&["#RELEASE", "STATE", "NODES", "#WAITING", "DEPLOYED?", "REASON", "BY?", "#SIZE?"]);
-    for release in app.releases.iter().rev() {
-        let counts = [State::Running, State::Stored, State::Loading, State::Failed, State::Unspecified]
-            .map(|state| (release.nodes.iter().filter(|node| node.state() == state).count(), name_of(state)));
-        let nodes =
-            counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} {name}"));
-        table.row([
-            release.number.to_string(),
-            state_of(release, app).to_owned(),
-            Vec::from_iter(nodes).join(", "),
-            release.waiting_messages.map_or_else(|| "?".to_owned(), grouped),
-            utc(release.at_ms),
-            release.reason.clone(),
-            release.actor.clone(),
-            bytes(release.bytes),
-        ]);
-        let has_failed = release.nodes.iter().any(|node| node.state() == State::Failed);
-        table.tint("NODES", if has_failed { Tone::Bad } else { Tone::Plain });
-    }
+    let table = Table::of(app.releases.iter().rev())
+        .column("#RELEASE", |release| release.number)
+        .column("STATE", |release| state_of(release, app))
+        .column("NODES", nodes_by_state)
+        .tinted(|release| Tone::bad_if(release.nodes.iter().any(|node| node.state() == State::Failed)))
+        .column("#WAITING", |release| release.waiting_messages.map_or_else(|| "?".to_owned(), grouped))
+        .column("DEPLOYED?", |release| utc(release.at_ms))
+        .column("REASON", |release| &release.reason)
+        .column("BY?", |release| &release.actor)
+        .column("#SIZE?", |release| bytes(release.bytes))
+        .build();
     output.table(&table)?;
     for release in app.releases.iter().rev() {
         problems(&release.nodes)
@@ -154,6 +130,15 @@ fn print_releases(app: &App, output: &mut Output) -> std::io::Result<()> {
             .try_for_each(|problem| output.line(format_args!("\nrelease {} {problem}", release.number)))?;
     }
     Ok(())
+}
+
+fn nodes_by_state(release: &Release) -> String {
+    let states = [State::Running, State::Stored, State::Loading, State::Failed, State::Unspecified];
+    let counts = states.into_iter().filter_map(|state| {
+        let count = release.nodes.iter().filter(|node| node.state() == state).count();
+        (count > 0).then(|| format!("{count} {}", name_of(state)))
+    });
+    Vec::from_iter(counts).join(", ")
 }
 
 fn state_of(release: &Release, app: &App) -> &'static str {

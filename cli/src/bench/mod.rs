@@ -28,7 +28,7 @@ use crate::{
     client::Client,
     environment,
     failure::{tell, usage},
-    output::{Output, Table},
+    output::{Output, Table, grouped, or_dash},
 };
 use afdg_program::workers::WorkerFiles;
 use afdg_runtime::process;
@@ -489,61 +489,33 @@ async fn run_on(
 }
 
 fn ratio_table(runs: &[Run]) -> Table {
-    let mut table = Table::new(&[
-        "WORKLOAD",
-        "TRANSPORT",
-        "#IN FLIGHT",
-        "#CALLS/S",
-        "#EXTENSION CPU",
-        "#NODE CPU",
-        "#P50",
-    ]);
-    for run in runs {
-        let number = |value: fn(&Ratios) -> f64| {
-            run.ratios.as_ref().map_or("-".to_owned(), |ratios| format!("{:.2}", value(ratios)))
-        };
-        table.row([
-            run.workload.to_owned(),
-            run.transport.to_owned(),
-            run.in_flight.to_string(),
-            number(|ratios| ratios.rate),
-            number(|ratios| ratios.extension_cpu),
-            number(|ratios| ratios.region_node_cpu),
-            number(|ratios| ratios.p50_to_fsync),
-        ]);
-    }
-    table
+    let ratio = |value: fn(&Ratios) -> f64| {
+        move |run: &Run| or_dash(run.ratios.as_ref().map(|ratios| format!("{:.2}", value(ratios))))
+    };
+    Table::of(runs)
+        .column("WORKLOAD", |run| run.workload)
+        .column("TRANSPORT", |run| run.transport)
+        .column("#IN FLIGHT", |run| run.in_flight)
+        .column("#CALLS/S", ratio(|ratios| ratios.rate))
+        .column("#EXTENSION CPU", ratio(|ratios| ratios.extension_cpu))
+        .column("#NODE CPU", ratio(|ratios| ratios.region_node_cpu))
+        .column("#P50", ratio(|ratios| ratios.p50_to_fsync))
+        .build()
 }
 
 fn table(runs: &[Run]) -> Table {
-    let mut table = Table::new(&[
-        "WORKLOAD",
-        "TRANSPORT",
-        "#IN FLIGHT",
-        "#CALLS/S",
-        "#P50 us",
-        "#P99 us",
-        "#CLIENT CPU us",
-        "#SERVER CPU us",
-        "#PER ENTRY",
-        "#ERRORS",
-        "VALID",
-    ]);
-    let number = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.1}"));
-    for run in runs {
-        table.row([
-            run.workload.to_owned(),
-            run.transport.to_owned(),
-            run.in_flight.to_string(),
-            crate::output::grouped(run.rate_per_s.round() as u64),
-            crate::output::grouped(run.p50_us),
-            crate::output::grouped(run.p99_us),
-            number(run.client_cpu_us_per_op),
-            number(run.server_cpu_us_per_op),
-            number(run.updates_per_entry),
-            run.errors.to_string(),
-            if run.valid { "yes" } else { "NO" }.to_owned(),
-        ]);
-    }
-    table
+    let number = |value: Option<f64>| or_dash(value.map(|value| format!("{value:.1}")));
+    Table::of(runs)
+        .column("WORKLOAD", |run| run.workload)
+        .column("TRANSPORT", |run| run.transport)
+        .column("#IN FLIGHT", |run| run.in_flight)
+        .column("#CALLS/S", |run| grouped(run.rate_per_s.round() as u64))
+        .column("#P50 us", |run| grouped(run.p50_us))
+        .column("#P99 us", |run| grouped(run.p99_us))
+        .column("#CLIENT CPU us", |run| number(run.client_cpu_us_per_op))
+        .column("#SERVER CPU us", |run| number(run.server_cpu_us_per_op))
+        .column("#PER ENTRY", |run| number(run.updates_per_entry))
+        .column("#ERRORS", |run| run.errors)
+        .column("VALID", |run| if run.valid { "yes" } else { "NO" })
+        .build()
 }

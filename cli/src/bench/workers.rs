@@ -170,17 +170,15 @@ impl<'a> Figures<'a> {
 }
 
 fn table(figures: &[Figures<'_>]) -> Table {
-    let mut table = Table::new(&["TYPE", "#UPDATES/S", "#P50 us", "#RATIO", "DETAILS"]);
-    for one in figures {
-        table.row([
-            one.agent_type.to_owned(),
-            grouped(one.rate_per_s.round() as u64),
-            grouped(one.p50_us.round() as u64),
-            format!("{:.2}", one.ratio),
-            if one.agent_type == COUNTER { "in Rust".to_owned() } else { spread(one.round_ratios) },
-        ]);
-    }
-    table
+    Table::of(figures)
+        .column("TYPE", |one| one.agent_type)
+        .column("#UPDATES/S", |one| grouped(one.rate_per_s.round() as u64))
+        .column("#P50 us", |one| grouped(one.p50_us.round() as u64))
+        .column("#RATIO", |one| format!("{:.2}", one.ratio))
+        .column("DETAILS", |one| {
+            if one.agent_type == COUNTER { "in Rust".to_owned() } else { spread(one.round_ratios) }
+        })
+        .build()
 }
 
 #[cfg(test)]

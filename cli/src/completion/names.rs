@@ -45,10 +45,10 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
         "APP" => names.extend(crate::app::fetch(&client().await?, "").await?.into_iter().map(|app| app.name)),
         "TOPIC" => names.extend(topic::fetch(&client().await?).await?.into_iter().map(|topic| topic.name)),
         "GROUP" => names.extend(
-            group::fetch(&client().await?, String::new()).await?.0.into_iter().map(|group| group.name),
+            group::fetch(&client().await?, String::new()).await?.items.into_iter().map(|group| group.name),
         ),
         "LIMIT" if position.group() == Some("limit") => {
-            names.extend(limit::fetch(&client().await?).await?.0.into_iter().map(|limit| limit.name));
+            names.extend(limit::fetch(&client().await?).await?.items.into_iter().map(|limit| limit.name));
         }
         "ENTITY[.field]" => {
             let indexes = index::fetch(&client().await?, position.agent_type().unwrap_or_default()).await?;

@@ -7,6 +7,7 @@ pub use file::Contexts;
 pub use target::{Source, Target};
 
 use crate::{
+    admin::listing::Listing,
     arguments::{EndpointArgs, Format, IdentityArgs, OutputArgs},
     client::transport_for,
     environment,
@@ -90,7 +91,7 @@ struct SetArgs {
 
 pub fn run(args: ContextArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        ContextCommand::List(format) => list(&Contexts::load()?, format.output, output)?,
+        ContextCommand::List(format) => return list(&Contexts::load()?, format.output, output),
         ContextCommand::Show { endpoint, output: format } => {
             show(&Target::of(&endpoint)?, format.output, output)?
         }
@@ -148,27 +149,21 @@ fn select(name: Option<String>, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn list(contexts: &Contexts, format: Format, output: &mut Output) -> std::io::Result<()> {
-    let mut table = Table::new(&["NAME", "CURRENT", "ENDPOINT", "TLS?", "TOKEN FILE?"]);
-    let mut values = Vec::new();
-    for (name, Context { endpoint, tls, token_file }) in &contexts.by_name {
-        let is_current = contexts.current.as_ref() == Some(name);
-        table.row([
-            name.as_str(),
-            if is_current { "yes" } else { "" },
-            endpoint,
-            &shown(tls),
-            &shown(token_file),
-        ]);
-        values.push(json!({
-            "name": name, "current": is_current, "endpoint": endpoint, "tls": tls, "token_file": token_file,
-        }));
-    }
-    match format {
-        Format::Json => output.json(&values),
-        Format::Table if values.is_empty() => output.line("there are no contexts; see 'afdg context --help'"),
-        Format::Table => output.table(&table),
-    }
+fn list(contexts: &Contexts, format: Format, output: &mut Output) -> anyhow::Result<u8> {
+    let is_current = |name: &String| contexts.current.as_ref() == Some(name);
+    let table = |named: &[(&String, &Context)]| {
+        Table::of(named)
+            .column("NAME", |(name, _)| name)
+            .column("CURRENT", |(name, _)| if is_current(name) { "yes" } else { "" })
+            .column("ENDPOINT", |(_, context)| &context.endpoint)
+            .column("TLS?", |(_, context)| shown(&context.tls))
+            .column("TOKEN FILE?", |(_, context)| shown(&context.token_file))
+            .build()
+    };
+    let json = |(name, Context { endpoint, tls, token_file }): &(&String, &Context)| json!({"name": name, "current": is_current(name), "endpoint": endpoint, "tls": tls, "token_file": token_file});
+    let listing =
+        Listing::array(&table, &json).when_empty("there are no contexts; see 'afdg context --help'");
+    listing.print(Vec::from_iter(&contexts.by_name), format, output)
 }
 
 fn show(target: &Target, format: Format, output: &mut Output) -> std::io::Result<()> {

@@ -11,7 +11,7 @@ mod table;
 mod terminal;
 mod text;
 
-pub use numbers::{bytes, counted, entries, grouped, ids, utc};
+pub use numbers::{bytes, counted, entries, grouped, ids, or_dash, utc};
 pub use table::Table;
 pub use terminal::{Terminal, Tone};
 pub use text::{PlainWriter, plain, plain_lines, prose};
@@ -74,6 +74,15 @@ impl Output {
 
     pub fn table(&mut self, table: &Table) -> io::Result<()> {
         self.write(table.render(self.terminal))
+    }
+
+    /// Prints an empty line and a table, unless the table has no rows.
+    pub fn section(&mut self, table: &Table) -> io::Result<()> {
+        if table.is_empty() {
+            return Ok(());
+        }
+        self.line("")?;
+        self.table(table)
     }
 
     fn write(&mut self, text: String) -> io::Result<()> {

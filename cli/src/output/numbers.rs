@@ -1,7 +1,7 @@
 //! Numbers, sizes and times as people read them.
 
 use jiff::civil::date;
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 /// Formats a number with separators, such as `1,234,567`.
 pub fn grouped(number: u64) -> String {
@@ -39,6 +39,11 @@ pub fn bytes(number: u64) -> String {
         unit += 1;
     }
     format!("{value:.1} {}", UNITS[unit])
+}
+
+/// Formats a value, or `-` if it is unknown or does not apply.
+pub fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 pub fn ids(numbers: &[u64]) -> String {

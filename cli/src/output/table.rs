@@ -28,6 +28,16 @@ struct Column {
     is_optional: bool,
 }
 
+impl Column {
+    fn parse(heading: &str) -> Self {
+        Self {
+            name: heading.trim_matches(['#', '?']).to_owned(),
+            is_number: heading.starts_with('#'),
+            is_optional: heading.ends_with('?'),
+        }
+    }
+}
+
 type Cell = (String, Tone);
 
 /// The index and the width of each column that is shown.
@@ -40,16 +50,23 @@ pub struct Table {
     rows: Vec<Vec<Cell>>,
 }
 
+/// Builds a table that has a row for each item, column by column.
+pub struct TableBuilder<T> {
+    items: Vec<T>,
+    table: Table,
+}
+
 impl Table {
-    /// Creates a table with a header. A `#` before a column's name aligns it to the right. A `?` after the name makes
-    /// it optional: narrow terminals omit such columns, starting from the right.
-    pub fn new(columns: &[&'static str]) -> Self {
-        let column = |name: &&'static str| Column {
-            name: name.trim_matches(['#', '?']).to_owned(),
-            is_number: name.starts_with('#'),
-            is_optional: name.ends_with('?'),
-        };
-        Self { columns: columns.iter().map(column).collect(), rows: Vec::new() }
+    /// Begins a table that has a row for each item.
+    pub fn of<T: Copy>(items: impl IntoIterator<Item = T>) -> TableBuilder<T> {
+        let items = Vec::from_iter(items);
+        let table = Self { columns: Vec::new(), rows: vec![Vec::new(); items.len()] };
+        TableBuilder { items, table }
+    }
+
+    /// Creates a table whose rows are added one by one. The headings are as in [`TableBuilder::column`].
+    pub fn new(headings: &[&str]) -> Self {
+        Self { columns: headings.iter().copied().map(Column::parse).collect(), rows: Vec::new() }
     }
 
     /// Creates a table whose columns users have named. Each name comes with `true` if the column has numbers.
@@ -99,6 +116,10 @@ impl Table {
     /// Colours the value of the last field.
     pub fn tint_field(&mut self, tone: Tone) -> &mut Self {
         self.tint("", tone)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
     pub fn render(&self, terminal: Terminal) -> String {
@@ -183,6 +204,42 @@ impl Table {
     }
 }
 
+impl<T: Copy> TableBuilder<T> {
+    /// Appends a column. A `#` before the heading aligns the column to the right. A `?` after the heading makes the
+    /// column optional: narrow terminals omit such columns, starting from the right.
+    pub fn column<D: fmt::Display>(mut self, heading: &str, cell: impl Fn(T) -> D) -> Self {
+        self.table.columns.push(Column::parse(heading));
+        for (row, item) in self.table.rows.iter_mut().zip(&self.items) {
+            row.push((plain(&cell(*item).to_string()), Tone::Plain));
+        }
+        self
+    }
+
+    /// Appends a column if `is_needed` is `true` for any item.
+    pub fn column_if<D: fmt::Display>(
+        self,
+        is_needed: impl Fn(T) -> bool,
+        heading: &str,
+        cell: impl Fn(T) -> D,
+    ) -> Self {
+        if self.items.iter().copied().any(is_needed) { self.column(heading, cell) } else { self }
+    }
+
+    /// Colours the cells of the last column.
+    pub fn tinted(mut self, tone: impl Fn(T) -> Tone) -> Self {
+        for (row, item) in self.table.rows.iter_mut().zip(&self.items) {
+            if let Some(cell) = row.last_mut() {
+                cell.1 = tone(*item);
+            }
+        }
+        self
+    }
+
+    pub fn build(self) -> Table {
+        self.table
+    }
+}
+
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.render(Terminal::default()))
@@ -211,6 +268,17 @@ mod tests {
              n1           12  live\n\
              größer        7\n"
         );
+    }
+
+    #[test]
+    fn a_column_is_escaped_tinted_and_only_there_if_an_item_needs_it() {
+        let table = Table::of(["a\n", "bb"])
+            .column_if(str::is_empty, "UNUSED", |text| text)
+            .column_if(|text| text == "bb", "TEXT", |text| text)
+            .tinted(|text| Tone::bad_if(text == "bb"))
+            .build();
+        let text = table.render(Terminal { width: None, has_colour: true });
+        assert_eq!(text, "\u{1b}[1mTEXT\u{1b}[0m\na\\n\n\u{1b}[1m\u{1b}[31mbb\u{1b}[0m\n");
     }
 
     #[test]

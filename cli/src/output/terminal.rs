@@ -15,6 +15,12 @@ pub enum Tone {
     Bad,
 }
 
+impl Tone {
+    pub fn bad_if(is_bad: bool) -> Self {
+        if is_bad { Self::Bad } else { Self::Plain }
+    }
+}
+
 /// The abilities of an output stream. The default is that of a pipe: unlimited width and no colours.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Terminal {

@@ -48,10 +48,11 @@ pub fn print(role: Role, file: &Path, format: Format, output: &mut Output) -> an
     match format {
         Format::Json => output.json(&shown)?,
         Format::Table => {
-            let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
-            for setting in shown {
-                table.row([setting.name, setting.value, setting.from]);
-            }
+            let table = Table::of(&shown)
+                .column("SETTING", |setting| &setting.name)
+                .column("VALUE", |setting| &setting.value)
+                .column("SOURCE", |setting| &setting.from)
+                .build();
             output.table(&table)?;
         }
     }

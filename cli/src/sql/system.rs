@@ -41,17 +41,14 @@ pub async fn read(grid: &Grid, name: &str, folder: &Path) -> anyhow::Result<Spoo
     let (client, mut spool) = (&grid.client, Spool::new(folder, &[], &Default::default())?);
     let (message, rows) = match name {
         "dead_letters" => ("DeadLetter", encoded(dead_letters(grid, false).await?)),
-        "groups" => {
-            let (groups, gaps) = group::fetch(client, String::new()).await?;
-            gaps.check()?;
-            ("Group", encoded(groups))
-        }
+        "groups" => ("Group", encoded(group::fetch(client, String::new()).await?.without_gaps()?)),
         "indexes" => ("Index", encoded(index::fetch(client, "").await?)),
         "nodes" => ("Node", encoded(topology::nodes(client).await?)),
         "regions" => ("Region", encoded(topology::regions(client).await?)),
-        "schedules" => {
-            ("Schedule", encoded(schedule::fetch(client, ScheduleFilter::default(), usize::MAX).await?))
-        }
+        "schedules" => (
+            "Schedule",
+            encoded(schedule::fetch(client, ScheduleFilter::default(), usize::MAX).await?.without_gaps()?),
+        ),
         "stuck_turns" => ("DeadLetter", encoded(dead_letters(grid, true).await?)),
         "subscriptions" => {
             let request = ListSubscriptionsRequest { with_partitions: true, ..Default::default() };

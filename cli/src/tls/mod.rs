@@ -3,6 +3,7 @@
 mod authority;
 
 use crate::{
+    admin::listing::Listing,
     arguments::{Format, OutputArgs},
     failure::usage,
     output::{Output, Table},
@@ -184,24 +185,25 @@ pub fn run(args: TlsArgs, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 fn print(folder: &Path, issued: &[Issued], format: OutputArgs, output: &mut Output) -> anyhow::Result<u8> {
-    match format.output {
-        Format::Json => output.json(&issued.iter().map(|one| as_json(folder, one)).collect::<Vec<_>>())?,
-        Format::Table => {
-            let mut table = Table::new(&["FOLDER", "VALID UNTIL", "NAMES"]);
-            for one in issued {
-                let path = folder.join(&one.folder).display().to_string();
-                let mut day = crate::output::utc(expires_at_ms(one));
-                day.truncate("2026-01-01".len());
-                let (mut path, mut day) = (path, day);
-                // One name per line, because they are long.
-                for name in names(one) {
-                    table.row([std::mem::take(&mut path), std::mem::take(&mut day), name]);
-                }
-            }
-            output.table(&table)?;
+    Listing::array(&|issued| table(folder, issued), &|one| as_json(folder, one)).print(
+        Vec::from_iter(issued),
+        format.output,
+        output,
+    )
+}
+
+fn table(folder: &Path, issued: &[&Issued]) -> Table {
+    let mut table = Table::new(&["FOLDER", "VALID UNTIL", "NAMES"]);
+    for one in issued {
+        let mut path = folder.join(&one.folder).display().to_string();
+        let mut day = crate::output::utc(expires_at_ms(one));
+        day.truncate("2026-01-01".len());
+        // One name per line, because they are long.
+        for name in names(one) {
+            table.row([std::mem::take(&mut path), std::mem::take(&mut day), name]);
         }
     }
-    Ok(process::EXIT_OK)
+    table
 }
 
 fn names(one: &Issued) -> Vec<String> {

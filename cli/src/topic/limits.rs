@@ -26,14 +26,12 @@ impl From<LimitArgs> for TopicLimits {
     }
 }
 
-/// Formats the limits in the order of [`LimitArgs`].
-pub fn texts(limits: TopicLimits) -> [String; 3] {
-    let size = |size: Option<u64>| size.map_or(UNLIMITED.to_owned(), bytes);
-    [
-        limits.retain_ms.map_or(FOREVER.to_owned(), time_text),
-        size(limits.retain_bytes),
-        size(limits.bytes_max),
-    ]
+pub fn retention_text(retain_ms: Option<u64>) -> String {
+    retain_ms.map_or(FOREVER.to_owned(), time_text)
+}
+
+pub fn size_text(bytes_max: Option<u64>) -> String {
+    bytes_max.map_or(UNLIMITED.to_owned(), bytes)
 }
 
 pub fn time_text(ms: u64) -> String {

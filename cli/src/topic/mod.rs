@@ -18,7 +18,7 @@ pub use registry::{RegistryArgs, decoded_key, fetch_schemas};
 pub use retry::retry;
 pub use show::{as_json, fetch};
 
-use crate::output::Output;
+use crate::{arguments::ListArgs, output::Output};
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 
@@ -42,7 +42,7 @@ enum TopicCommand {
     /// Create a topic
     Create(define::CreateArgs),
     /// List topics with their limits
-    List(show::ListArgs),
+    List(ListArgs),
     /// Show the offsets and sizes of a topic's partitions
     Describe(show::DescribeArgs),
     /// Change the limits and options of a topic, or add partitions

@@ -2,23 +2,16 @@
 
 use super::{limits, options};
 use crate::{
-    arguments::{EndpointArgs, Format, OutputArgs},
+    admin::listing::Listing,
+    arguments::{EndpointArgs, Format, ListArgs, OutputArgs},
     client::{Client, response_of_read},
     failure::usage,
     output::{Output, Table, bytes, grouped},
 };
-use afdg_proto::pb::admin::{DescribeTopicRequest, ListTopicsRequest, PartitionState, Topic, TopicLimits};
+use afdg_proto::pb::admin::{DescribeTopicRequest, ListTopicsRequest, PartitionState, Topic};
 use clap::Args;
 use serde_json::{Value, json};
 use std::io;
-
-#[derive(Args, Debug)]
-pub struct ListArgs {
-    #[command(flatten)]
-    endpoint: EndpointArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
 
 #[derive(Args, Debug)]
 pub struct DescribeArgs {
@@ -59,14 +52,9 @@ async fn fetch_partitions(client: &Client, name: &str) -> anyhow::Result<(Topic,
 
 pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<()> {
     let topics = fetch(&Client::connect(&args.endpoint).await?).await?;
-    match args.output.output {
-        Format::Json => output.json(&topics.iter().map(as_json).collect::<Vec<_>>())?,
-        Format::Table if topics.is_empty() => {
-            output.line("no topics; create one with 'afdg topic create NAME'")?
-        }
-        Format::Table => output.table(&table(&topics))?,
-    }
-    Ok(())
+    let listing =
+        Listing::array(&table, &as_json).when_empty("no topics; create one with 'afdg topic create NAME'");
+    listing.print(topics, args.output.output, output).map(drop)
 }
 
 pub async fn describe(args: DescribeArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -85,29 +73,31 @@ pub async fn print_partitions(
         let partitions: Vec<_> = partitions.iter().map(partition_as_json).collect();
         output.json(&json!({ "topic": as_json(&topic), "partitions": partitions }))?;
     } else {
-        // Compaction leaves offsets without a record.
-        let count = if options::of(&topic).cleanup.compacts() { "#OFFSETS" } else { "#RECORDS" };
-        let mut states =
-            Table::new(&["#PARTITION", "#REGION", "#FIRST OFFSET", "#END OFFSET", count, "#SIZE"]);
-        for state in &partitions {
-            let (first, end) = (state.first_offset, state.end_offset);
-            let values = [
-                first.to_string(),
-                end.to_string(),
-                grouped(end.saturating_sub(first).saturating_sub(state.skipped_offsets)),
-                bytes(state.stored_bytes),
-            ];
-            let values = values.map(|value| if state.problem.is_empty() { value } else { "?".to_owned() });
-            states.row([state.partition.to_string(), state.region.to_string()].into_iter().chain(values));
-        }
         print_definition(&topic, output)?;
-        output.line("")?;
-        output.table(&states)?;
+        output.section(&partitions_table(&topic, &partitions))?;
     }
     match partitions.iter().find(|state| !state.problem.is_empty()) {
         Some(state) => anyhow::bail!("can't read partition {}: {}", state.partition, state.problem),
         None => Ok(()),
     }
+}
+
+fn partitions_table(topic: &Topic, partitions: &[PartitionState]) -> Table {
+    // Compaction leaves offsets without a record.
+    let count = if options::of(topic).cleanup.compacts() { "#OFFSETS" } else { "#RECORDS" };
+    let if_known =
+        |state: &PartitionState, text| if state.problem.is_empty() { text } else { "?".to_owned() };
+    Table::of(partitions)
+        .column("#PARTITION", |state| state.partition)
+        .column("#REGION", |state| state.region)
+        .column("#FIRST OFFSET", |state| if_known(state, state.first_offset.to_string()))
+        .column("#END OFFSET", |state| if_known(state, state.end_offset.to_string()))
+        .column(count, |state| {
+            let offsets = state.end_offset.saturating_sub(state.first_offset);
+            if_known(state, grouped(offsets.saturating_sub(state.skipped_offsets)))
+        })
+        .column("#SIZE", |state| if_known(state, bytes(state.stored_bytes)))
+        .build()
 }
 
 pub fn print_definition(topic: &Topic, output: &mut Output) -> io::Result<()> {
@@ -119,21 +109,19 @@ pub fn print_definition(topic: &Topic, output: &mut Output) -> io::Result<()> {
     lines.into_iter().try_for_each(|line| output.line(line))
 }
 
-/// Shows the limits that apply. The last column appears only if a topic is compacted.
+/// Shows the limits that apply.
 fn table(topics: &[Topic]) -> Table {
-    let headings = ["TOPIC", "#PARTITIONS", "#RETAIN", "#RETAIN BYTES", "#BYTES MAX", "COMPACT"];
-    let has_compacted = topics.iter().any(|topic| options::of(topic).cleanup.compacts());
-    let mut table = Table::new(&headings[..headings.len() - usize::from(!has_compacted)]);
-    for topic in topics {
-        let (cleanup, mut limits) = (options::of(topic).cleanup, topic.limits.unwrap_or_default());
-        if !cleanup.deletes() {
-            limits = TopicLimits { retain_ms: None, retain_bytes: None, ..limits };
-        }
-        let compact = has_compacted.then(|| if cleanup.compacts() { "yes" } else { "no" }.to_owned());
-        let first = [topic.name.clone(), topic.partitions.to_string()];
-        table.row(first.into_iter().chain(limits::texts(limits)).chain(compact));
-    }
-    table
+    let compacts = |topic| options::of(topic).cleanup.compacts();
+    let retention =
+        |topic: &Topic| topic.limits.filter(|_| options::of(topic).cleanup.deletes()).unwrap_or_default();
+    Table::of(topics)
+        .column("TOPIC", |topic| &topic.name)
+        .column("#PARTITIONS", |topic| topic.partitions)
+        .column("#RETAIN", |topic| limits::retention_text(retention(topic).retain_ms))
+        .column("#RETAIN BYTES", |topic| limits::size_text(retention(topic).retain_bytes))
+        .column("#BYTES MAX", |topic| limits::size_text(topic.limits.and_then(|limits| limits.bytes_max)))
+        .column_if(compacts, "COMPACT", |topic| if compacts(topic) { "yes" } else { "no" })
+        .build()
 }
 
 pub fn as_json(topic: &Topic) -> Value {

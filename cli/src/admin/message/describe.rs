@@ -90,8 +90,7 @@ pub fn print(
         if let Some(label) = known(&promise.label) {
             fields.field("label", label);
         }
-        output.line("")?;
-        output.table(&fields)?;
+        output.section(&fields)?;
     }
     // Not wrapped, so that each command can be copied.
     for (purpose, command) in commands::of(found, &message) {

@@ -2,12 +2,12 @@
 
 use super::{agent_field, describe, fetch, list, summary};
 use crate::{
-    admin::{gaps::tell_more, listing::limit_of},
+    admin::listing::{Listing, limit_of, only_first},
     arguments::{EndpointArgs, Format, OutputArgs, past_time_ms},
     call::fetch_types,
     client::Client,
-    failure::usage,
-    output::{Output, Table, utc},
+    failure::{tell, usage},
+    output::{Output, Table, or_dash, utc},
 };
 use afdg_proto::pb::admin::{
     DescribeMessageRequest, ListFinishedMessagesRequest, MessageState, MessageSummary,
@@ -82,34 +82,25 @@ pub async fn run(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u8> {
     let send = async |request, page_size| {
         client.messages().list_finished_messages(ListFinishedMessagesRequest { page_size, ..request }).await
     };
-    let names = (request.agent.as_str(), request.r#type.as_str());
-    let (mut messages, gaps) = list::fetch(&client, request.clone(), names, limit, send).await?;
-    let has_more = messages.len() > limit;
-    messages.truncate(limit);
-    match args.output.output {
-        Format::Table if messages.is_empty() => output.line("none found")?,
-        format if args.full => print_full(&client, messages, format, output).await?,
-        Format::Table => output.table(&table(&messages))?,
-        Format::Json => list::print(&messages, Format::Json, output)?,
+    let found = list::fetch(&client, request.clone(), &request.agent, &request.r#type, limit, send).await?;
+    if !args.full || found.items.is_empty() {
+        return Listing::lines(&table, &summary::as_json).print(found, args.output.output, output);
     }
-    if has_more {
-        tell_more(limit);
+    print_full(&client, found.items, args.output.output, output).await?;
+    if found.has_more {
+        tell(only_first(limit));
     }
-    gaps.check()
+    found.gaps.check()
 }
 
-pub fn table(messages: &[MessageSummary]) -> Table {
-    let mut table = Table::new(&["ID", "ENDED", "RESULT", "DETAILS"]);
-    for message in messages {
-        table.row([
-            summary::known(&message.message_id).unwrap_or("-").to_owned(),
-            utc(message.since_ms),
-            summary::state_name(message.state()).to_owned(),
-            format!("{} {}", message.agent, list::details(message)),
-        ]);
-        table.tint("RESULT", summary::tone(message.state()));
-    }
-    table
+fn table(messages: &[MessageSummary]) -> Table {
+    Table::of(messages)
+        .column("ID", |message| or_dash(summary::known(&message.message_id)))
+        .column("ENDED", |message| utc(message.since_ms))
+        .column("RESULT", |message| summary::state_name(message.state()))
+        .tinted(|message| summary::tone(message.state()))
+        .column("DETAILS", |message| format!("{} {}", message.agent, list::details(message)))
+        .build()
 }
 
 async fn print_full(

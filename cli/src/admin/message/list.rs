@@ -8,12 +8,13 @@ use crate::{
     admin::{
         check_names,
         dead_letter::shortened,
-        gaps::{Gaps, is_unknown_type, tell_more},
-        listing::{limit_of, page_size_for},
+        gaps::{Gaps, is_unknown_type},
+        listing::{Found, Listing, limit_of},
+        pager::page_size_for,
     },
-    arguments::{EndpointArgs, Format, OutputArgs},
+    arguments::{EndpointArgs, OutputArgs},
     client::{Client, response_of_read},
-    output::{Output, Table, counted},
+    output::{Output, Table, counted, or_dash},
 };
 use afdg_client::internal::{Page, PageRequest, Pages};
 use afdg_proto::pb::admin::{ListMessagesRequest, MessageState, MessageSummary};
@@ -23,6 +24,9 @@ use tonic::{Response, Status};
 
 /// The limit of `ListMessages`.
 const PAGE_SIZE_MAX: usize = 1_000;
+
+pub const LISTING: Listing<MessageSummary> =
+    Listing::lines(&|messages| table(messages, SystemClock.now_ms()), &summary::as_json);
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
@@ -88,26 +92,20 @@ pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
     let send = async |request, page_size| {
         client.messages().list_messages(ListMessagesRequest { page_size, ..request }).await
     };
-    let names = (request.agent.as_str(), request.r#type.as_str());
-    let (mut messages, gaps) = fetch(&client, request.clone(), names, limit, send).await?;
-    let has_more = messages.len() > limit;
-    messages.truncate(limit);
-    print(&messages, args.output.output, output)?;
-    if has_more {
-        tell_more(limit);
-    }
-    gaps.check()
+    let found = fetch(&client, request.clone(), &request.agent, &request.r#type, limit, send).await?;
+    LISTING.print(found, args.output.output, output)
 }
 
-/// Returns the matching messages: all of them, or more than `limit`. `send` gets a request and its page size.
+/// Returns at most `limit` matching messages. `send` gets a request and its page size.
 pub async fn fetch<Q: PageRequest<Page: Page<Item = MessageSummary>>>(
     client: &Client,
     request: Q,
-    (agent, agent_type): (&str, &str),
+    agent: &str,
+    agent_type: &str,
     limit: usize,
     send: impl AsyncFn(Q, u32) -> Result<Response<Q::Page>, Status>,
-) -> anyhow::Result<(Vec<MessageSummary>, Gaps)> {
-    // Not a `Listing`: the service skips silent regions by itself, and fails for the one region of an agent.
+) -> anyhow::Result<Found<MessageSummary>> {
+    // Not a `Pager`: the service skips silent regions by itself, and fails for the one region of an agent.
     let mut pages = Pages::new(request);
     let mut gaps = Gaps::default();
     let send = async |request, wanted| {
@@ -124,31 +122,19 @@ pub async fn fetch<Q: PageRequest<Page: Page<Item = MessageSummary>>>(
         gaps.add(page.silent_regions());
         messages.extend(page.into_items());
     }
-    Ok((messages, gaps))
-}
-
-pub fn print(messages: &[MessageSummary], format: Format, output: &mut Output) -> std::io::Result<()> {
-    match format {
-        Format::Json => messages.iter().try_for_each(|message| output.json_line(&summary::as_json(message))),
-        Format::Table if messages.is_empty() => output.line("none found"),
-        Format::Table => output.table(&table(messages, SystemClock.now_ms())),
-    }
+    Ok(Found::first(messages, limit, gaps))
 }
 
 /// The columns are few and short, so that only the last one moves below its row at 80 columns.
 pub fn table(messages: &[MessageSummary], now_ms: u64) -> Table {
-    let mut table = Table::new(&["ID", "AGENT", "STATE", "#FOR", "DETAILS"]);
-    for message in messages {
-        table.row([
-            known(&message.message_id).unwrap_or("-").to_owned(),
-            message.agent.clone(),
-            summary::state_name(message.state()).to_owned(),
-            age(message.since_ms, now_ms),
-            details(message),
-        ]);
-        table.tint("STATE", summary::tone(message.state()));
-    }
-    table
+    Table::of(messages)
+        .column("ID", |message| or_dash(known(&message.message_id)))
+        .column("AGENT", |message| &message.agent)
+        .column("STATE", |message| summary::state_name(message.state()))
+        .tinted(|message| summary::tone(message.state()))
+        .column("#FOR", |message| age(message.since_ms, now_ms))
+        .column("DETAILS", details)
+        .build()
 }
 
 /// Formats the time since `since_ms` in one unit, such as `12m`.

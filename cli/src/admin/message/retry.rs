@@ -52,7 +52,7 @@ pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
         return usage(format!("its action '{action}' follows its own retry policy; nothing was done"));
     }
     if dry_run {
-        list::print(&[message], args.output.output, output)?;
+        list::LISTING.print(vec![message], args.output.output, output)?;
         tell("1 would be retried");
         return Ok(process::EXIT_OK);
     }

@@ -4,7 +4,7 @@ use super::summary::{self, known, known_ms};
 use crate::{
     admin::{activity::span, history::abridged},
     call::Types,
-    output::{Output, Table, Tone, counted, utc},
+    output::{Output, Table, Tone, counted, or_dash, utc},
 };
 use afdg_proto::pb::admin::{DescribeMessageResponse, TimelineEvent};
 use serde_json::{Value, json};
@@ -16,32 +16,26 @@ pub fn print(
     now_ms: u64,
     output: &mut Output,
 ) -> std::io::Result<()> {
-    if !found.events.is_empty() {
-        let mut table = Table::new(&["TIME", "#TOOK", "EVENT", "RESULT"]);
-        for event in &found.events {
-            let time = known_ms(event.started_ms).map_or_else(|| "-".to_owned(), utc);
-            table.row([time, took(event, now_ms), title(event), outcome(event, types)]);
-            table.tint("RESULT", if event.reason.is_empty() { Tone::Plain } else { Tone::Bad });
-        }
-        output.line("")?;
-        output.table(&table)?;
-    }
+    let events = Table::of(&found.events)
+        .column("TIME", |event| or_dash(known_ms(event.started_ms).map(utc)))
+        .column("#TOOK", |event| took(event, now_ms))
+        .column("EVENT", title)
+        .column("RESULT", |event| outcome(event, types))
+        .tinted(|event| Tone::bad_if(!event.reason.is_empty()))
+        .build();
+    output.section(&events)?;
     if found.events_omitted > 0 {
         output.prose(format_args!("the timeline omits {}", counted(found.events_omitted.into(), "event")))?;
     }
     if found.is_partial {
         output.prose("events may be missing, because they were only in the memory of a leader")?;
     }
-    let caused: Vec<_> = found.events.iter().filter(|event| !event.message_id.is_empty()).collect();
-    if !caused.is_empty() {
-        let mut table = Table::new(&["CAUSED MESSAGE", "AGENT", "METHOD"]);
-        for event in caused {
-            table.row([&event.message_id, &event.agent, &event.name]);
-        }
-        output.line("")?;
-        output.table(&table)?;
-    }
-    Ok(())
+    let caused = Table::of(found.events.iter().filter(|event| !event.message_id.is_empty()))
+        .column("CAUSED MESSAGE", |event| &event.message_id)
+        .column("AGENT", |event| &event.agent)
+        .column("METHOD", |event| &event.name)
+        .build();
+    output.section(&caused)
 }
 
 /// For an event in progress, returns the time so far.

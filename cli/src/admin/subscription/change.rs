@@ -94,10 +94,12 @@ pub async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
         let json = json!({"type": agent_type, "topic": done.topic, "dry_run": dry_run, "offsets": offsets});
         return Ok(output.json(&json)?);
     }
-    let mut table = Table::new(&["#PARTITION", "#FROM", "#TO", "#LAG"]);
-    for SoughtPartition { partition, old_offset, new_offset, lag } in done.partitions {
-        table.row([partition.to_string(), old_offset.to_string(), new_offset.to_string(), grouped(lag)]);
-    }
+    let table = Table::of(&done.partitions)
+        .column("#PARTITION", |moved| moved.partition)
+        .column("#FROM", |moved| moved.old_offset)
+        .column("#TO", |moved| moved.new_offset)
+        .column("#LAG", |moved| grouped(moved.lag))
+        .build();
     output.table(&table)?;
     tell(match dry_run {
         true => "nothing was changed, because of --dry-run",

@@ -309,14 +309,11 @@ impl Rebuild {
 
     /// Returns the names of the dead letters whose messages the rebuild sends again.
     async fn repeated_letters(&self, topics: &[String]) -> anyhow::Result<Vec<String>> {
-        let (filter, mut names) = (self.own_letters(), Vec::new());
-        let listed = dead_letter::each_page(&self.client, Kind::DeadLetter, &filter, |page| {
-            let repeated = page.into_iter().filter(|letter| is_repeated(letter, &self.agent_type, topics));
-            names.extend(repeated.map(|letter| letter.name));
-            Ok(true)
-        });
-        listed.await?.check()?;
-        Ok(names)
+        let wanted = |letter: &DeadLetter| is_repeated(letter, &self.agent_type, topics);
+        let found =
+            dead_letter::fetch(&self.client, Kind::DeadLetter, self.own_letters(), usize::MAX, wanted)
+                .await?;
+        Ok(found.without_gaps()?.into_iter().map(|letter| letter.name).collect())
     }
 
     async fn drop_dead_letters(&self, topics: &[String]) -> anyhow::Result<u64> {

@@ -2,11 +2,11 @@
 
 use super::{Target, fetch, order::warn_if_grown};
 use crate::{
-    admin::check_names,
+    admin::{check_names, listing::Listing},
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
     failure::usage,
-    output::{Output, Table, Tone, grouped},
+    output::{Output, Table, Tone, grouped, or_dash},
     topic,
 };
 use afdg_proto::pb::admin::{ListSubscriptionsRequest, SubscribedPartition, Subscription};
@@ -30,12 +30,7 @@ pub struct ListArgs {
 pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<()> {
     let client = Client::connect(&args.endpoint).await?;
     let found = find(&client, &args.agent_type, &args.topic, false).await?;
-    match args.output.output {
-        Format::Json => found.iter().try_for_each(|subscription| output.json_line(&as_json(subscription)))?,
-        Format::Table if found.is_empty() => output.line("none found")?,
-        Format::Table => print_list(&found, output)?,
-    }
-    Ok(())
+    print_list(&found, args.output.output, output)
 }
 
 pub(super) async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
@@ -80,18 +75,25 @@ async fn find(
     Ok(found)
 }
 
-fn print_list(subscriptions: &[Subscription], output: &mut Output) -> std::io::Result<()> {
-    let mut table = Table::new(&["TYPE", "TOPIC", "STATE", "#LAG", "#PENDING"]);
-    for Subscription { r#type: agent_type, topic, state, lag, pending, .. } in subscriptions {
-        table.row([agent_type, topic, state, &number(*lag), &number(*pending)]).tint("STATE", tone(state));
-    }
-    output.table(&table)?;
+fn print_list(subscriptions: &[Subscription], format: Format, output: &mut Output) -> anyhow::Result<()> {
+    Listing::lines(&table, &as_json).print(subscriptions.to_vec(), format, output)?;
     for Subscription { r#type: agent_type, topic, problem, .. } in subscriptions {
-        if !problem.is_empty() {
+        if format == Format::Table && !problem.is_empty() {
             output.prose(format_args!("{agent_type} on {topic}: {problem}"))?;
         }
     }
     Ok(())
+}
+
+fn table(subscriptions: &[Subscription]) -> Table {
+    Table::of(subscriptions)
+        .column("TYPE", |subscription| &subscription.r#type)
+        .column("TOPIC", |subscription| &subscription.topic)
+        .column("STATE", |subscription| &subscription.state)
+        .tinted(|subscription| tone(&subscription.state))
+        .column("#LAG", |subscription| number(subscription.lag))
+        .column("#PENDING", |subscription| number(subscription.pending))
+        .build()
 }
 
 fn print_description(subscription: &Subscription, output: &mut Output) -> std::io::Result<()> {
@@ -104,27 +106,21 @@ fn print_description(subscription: &Subscription, output: &mut Output) -> std::i
         fields.field("problem", problem);
     }
     output.table(&fields)?;
-    if partitions.is_empty() {
-        return Ok(());
-    }
-    let columns = ["#PARTITION", "#FIRST", "#OFFSET", "#END", "#LAG", "PROBLEM"];
-    let has_problems = partitions.iter().any(|partition| !partition.problem.is_empty());
-    let mut table = Table::new(&columns[..columns.len() - usize::from(!has_problems)]);
-    for partition in partitions {
-        // Without separators, so that offsets can be passed to `--to`.
-        let [first, offset, end] = offsets_of(partition)
-            .map(|offset| offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string()));
-        let (index, problem) = (partition.partition.to_string(), partition.problem.clone());
-        table.row([index, first, offset, end, number(lag_of(partition)), problem]);
-    }
-    output.line("")?;
-    output.table(&table)
+    // Offsets have no separators, so that they can be passed to `--to`.
+    let table = Table::of(partitions)
+        .column("#PARTITION", |partition| partition.partition)
+        .column("#FIRST", |partition| or_dash(if_known(partition, partition.first_offset)))
+        .column("#OFFSET", |partition| or_dash(partition.offset))
+        .column("#END", |partition| or_dash(if_known(partition, partition.end_offset)))
+        .column("#LAG", |partition| number(lag_of(partition)))
+        .column_if(|partition| !partition.problem.is_empty(), "PROBLEM", |partition| &partition.problem)
+        .build();
+    output.section(&table)
 }
 
-/// Returns the first offset, that of the next record, and the end offset. All are unknown if the region is silent.
-fn offsets_of(partition: &SubscribedPartition) -> [Option<u64>; 3] {
-    let SubscribedPartition { offset, first_offset, end_offset, .. } = *partition;
-    [offset.and(Some(first_offset)), offset, offset.and(Some(end_offset))]
+/// Returns one of the partition's offsets, unless its region is silent.
+fn if_known(partition: &SubscribedPartition, offset: u64) -> Option<u64> {
+    partition.offset.and(Some(offset))
 }
 
 fn lag_of(partition: &SubscribedPartition) -> Option<u64> {
@@ -140,7 +136,7 @@ fn tone(state: &str) -> Tone {
 }
 
 fn number(number: Option<u64>) -> String {
-    number.map_or_else(|| "-".to_owned(), grouped)
+    or_dash(number.map(grouped))
 }
 
 fn as_json(subscription: &Subscription) -> Value {
@@ -154,10 +150,10 @@ fn as_json(subscription: &Subscription) -> Value {
 }
 
 fn partition_as_json(partition: &SubscribedPartition) -> Value {
-    let [first_offset, offset, end_offset] = offsets_of(partition);
     json!({
-        "partition": partition.partition, "offset": offset, "first_offset": first_offset,
-        "end_offset": end_offset, "lag": lag_of(partition),
+        "partition": partition.partition, "offset": partition.offset, "lag": lag_of(partition),
+        "first_offset": if_known(partition, partition.first_offset),
+        "end_offset": if_known(partition, partition.end_offset),
         "problem": (!partition.problem.is_empty()).then_some(&partition.problem),
     })
 }
@@ -181,7 +177,7 @@ mod tests {
         let subscription = Subscription { problem, partitions: vec![known, silent], ..Default::default() };
         let text = printed(|output| {
             print_description(&subscription, output)?;
-            Ok(print_list(std::slice::from_ref(&subscription), output)?)
+            print_list(std::slice::from_ref(&subscription), Format::Table, output)
         });
         assert!(!text.contains('\u{1b}'), "{text}");
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{activity::span, gaps::Gaps, history, node, node_names::label},
-    output::{Output, Table, Terminal, Tone, grouped, prose, utc},
+    output::{Output, Table, Terminal, Tone, grouped, or_dash, prose, utc},
 };
 use afdg_proto::pb::admin::{GetActivityResponse, Node};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ impl Snapshot {
         if self.nodes.is_none() {
             output.prose(NO_NODES)?;
         }
-        self.tables(rows).try_for_each(|table| output.line("").and_then(|()| output.table(&table)))?;
+        self.tables(rows).try_for_each(|table| output.section(&table))?;
         match self.cut_lists(rows) {
             Some(lists) => output.line(format_args!("\nthere are more {lists}; raise --limit")),
             None => Ok(()),
@@ -95,24 +95,24 @@ impl Snapshot {
     /// Returns the tables that have rows.
     fn tables(&self, rows: usize) -> impl Iterator<Item = Table> {
         let GetActivityResponse { regions, agents, errors, .. } = &self.activity;
-        let regions =
-            table(&["BUSIEST REGIONS", "LEADER", "#MESSAGES/S", "#ERRORS/S"], regions, rows, |region| {
-                let leader = region.leader_name.clone();
-                [
-                    region.region.to_string(),
-                    leader,
-                    rate(region.messages_per_second),
-                    rate(region.errors_per_second),
-                ]
-            });
-        let agents = table(&["BUSIEST AGENTS", "#REGION", "#MESSAGES/S"], agents, rows, |agent| {
-            [agent.agent.clone(), agent.region.to_string(), rate(agent.messages_per_second)]
-        });
-        let errors = table(&["RECENT ERRORS", "METHOD", "#AGO", "REASON"], errors, rows, |error| {
-            let ago = span(self.at_ms.saturating_sub(error.at_ms));
-            [error.agent.clone(), error.method.clone(), ago, error.reason.clone()]
-        });
-        [self.nodes_table(rows), regions, agents, errors].into_iter().flatten()
+        let regions = Table::of(regions.iter().take(rows))
+            .column("BUSIEST REGIONS", |region| region.region)
+            .column("LEADER", |region| &region.leader_name)
+            .column("#MESSAGES/S", |region| rate(region.messages_per_second))
+            .column("#ERRORS/S", |region| rate(region.errors_per_second))
+            .build();
+        let agents = Table::of(agents.iter().take(rows))
+            .column("BUSIEST AGENTS", |agent| &agent.agent)
+            .column("#REGION", |agent| agent.region)
+            .column("#MESSAGES/S", |agent| rate(agent.messages_per_second))
+            .build();
+        let errors = Table::of(errors.iter().take(rows))
+            .column("RECENT ERRORS", |error| &error.agent)
+            .column("METHOD", |error| &error.method)
+            .column("#AGO", |error| span(self.at_ms.saturating_sub(error.at_ms)))
+            .column("REASON", |error| &error.reason)
+            .build();
+        self.nodes_table(rows).into_iter().chain([regions, agents, errors]).filter(|table| !table.is_empty())
     }
 
     /// If not all nodes fit, those with problems and the busiest ones are shown.
@@ -128,38 +128,21 @@ impl Snapshot {
             let is_well = |node: &Node| node.state == "live" && !node.disk_is_short;
             nodes.sort_by(|a, b| is_well(a.0).cmp(&is_well(b.0)).then(b.1.total_cmp(&a.1)));
         }
-        let mut table = Table::new(&["NODES", "STATE", "#MESSAGES/S", "#MEMORY", "#DISK FREE"]);
-        for (node, load) in nodes.iter().take(rows) {
-            // The node may lead a silent region.
-            let is_unknown = *load == 0.0 && !self.activity.silent_regions.is_empty();
-            table.row([
-                label(all, node.id),
-                node::state(node),
-                if is_unknown { "-".to_owned() } else { rate(*load) },
-                node::memory(node),
-                node::free(node),
-            ]);
-            table.tint("STATE", node::tone(node));
-        }
+        // A node without load may lead a silent region.
+        let is_known = |load: f64| load > 0.0 || self.activity.silent_regions.is_empty();
+        let mut table = Table::of(nodes.iter().take(rows))
+            .column("NODES", |(node, _)| label(all, node.id))
+            .column("STATE", |(node, _)| node::state(node))
+            .tinted(|(node, _)| node::tone(node))
+            .column("#MESSAGES/S", |(_, load)| or_dash(is_known(*load).then(|| rate(*load))))
+            .column("#MEMORY", |(node, _)| node::memory(node))
+            .column("#DISK FREE", |(node, _)| node::free(node))
+            .build();
         if nodes.len() > rows {
             table.row([format!("{} more", nodes.len() - rows)]).tint("NODES", Tone::Faint);
         }
         Some(table)
     }
-}
-
-/// Returns a table of the first `rows` items, or `None` if there are none.
-fn table<T, const N: usize>(
-    columns: &[&'static str; N],
-    items: &[T],
-    rows: usize,
-    cells: impl Fn(&T) -> [String; N],
-) -> Option<Table> {
-    let mut table = Table::new(columns);
-    for item in items.iter().take(rows) {
-        table.row(cells(item));
-    }
-    (!items.is_empty()).then_some(table)
 }
 
 fn rate(per_second: f64) -> String {
