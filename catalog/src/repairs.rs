@@ -10,6 +10,7 @@ use afdg_catalog_machine::{
     CATALOG_ACTOR, CatalogState, Command, Copies, Node, NodeState, RecoverRegion, Region, RegionPhase,
     RepairSlots, Revival, limits::REPLICAS_MAX,
 };
+use afdg_proto::pb::admin::Trouble;
 use afdg_types::{Feature, NodeId, RegionId, SlotSet};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -162,7 +163,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Says why regions wait, and what to do.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<Trouble> {
         let advice = || {
             if let Some(region) = self.find_kept() {
                 return format!("first recover region {region}");
@@ -186,12 +187,14 @@ impl<'a> Survey<'a> {
         };
         let waiting: Vec<RegionId> = self.waiting().collect();
         let advice = if waiting.is_empty() { String::new() } else { advice() };
-        let describe = |region| {
+        let describe = |region: RegionId| {
             let advice = self.newest_kept(region).map_or_else(
                 || advice.clone(),
                 |node| format!("{node} has kept a replica with this data. Run 'afdg region recover {region} --from {node}'"),
             );
-            format!("region {region} serves nothing, because its data lacks a split or merge: {advice}")
+            let text =
+                format!("region {region} serves nothing, because its data lacks a split or merge: {advice}");
+            Trouble { text, blocked_region: region.0, ..Trouble::default() }
         };
         waiting.into_iter().map(describe).collect()
     }

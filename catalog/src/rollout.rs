@@ -3,10 +3,14 @@
 use crate::{
     moves::{follows_closely, is_new_leader},
     node_names::label,
+    services::problems::trouble,
     soft::{Seen, View},
 };
 use afdg_catalog_machine::{CatalogState, NodeState};
-use afdg_proto::pb::internal::BrokenHandler;
+use afdg_proto::pb::{
+    admin::{Trouble, trouble::Kind},
+    internal::BrokenHandler,
+};
 use afdg_types::{NodeId, RegionId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -103,8 +107,8 @@ impl<'a> Known<'a> {
         Some(!own.revision.is_empty() && !others.is_empty() && own.broken_handlers.iter().any(is_new))
     }
 
-    /// Describes the broken handlers and failed releases of all nodes. Commands recognize the descriptions by their beginning.
-    pub(crate) fn handler_problems(self) -> Vec<String> {
+    /// Describes the broken handlers and failed releases of all nodes.
+    pub(crate) fn handler_problems(self) -> Vec<Trouble> {
         let mut problems = Vec::new();
         for (node, seen) in self.view.nodes.keys().filter_map(|node| Some((*node, self.recent(*node)?))) {
             let holds = !seen.process.broken_handlers.is_empty() && self.holds_rollout(node) == Some(true);
@@ -115,10 +119,14 @@ impl<'a> Known<'a> {
             problems.extend(shown.map(|BrokenHandler { agent_type, method, failures, error, .. }| {
                 let times =
                     if *failures == 1 { "once".to_owned() } else { format!("{failures} times in a row") };
-                format!("the handler of {agent_type}/{method} has failed {times} on {name}{effect}: {error}")
+                let text = format!(
+                    "the handler of {agent_type}/{method} has failed {times} on {name}{effect}: {error}"
+                );
+                trouble(Kind::BrokenHandler, text)
             }));
+            let releases = seen.process.release_problems.iter();
             problems.extend(
-                seen.process.release_problems.iter().map(|problem| format!("{name} can't run {problem}")),
+                releases.map(|problem| trouble(Kind::Unspecified, format!("{name} can't run {problem}"))),
             );
         }
         problems

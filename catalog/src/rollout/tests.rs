@@ -154,10 +154,8 @@ fn a_suspicion_holds_a_rollout_but_is_no_problem_otherwise() {
     grid.run(3, "old", &["Add?"]);
     assert_eq!((grid.holds(3), grid.known().handler_problems().len()), (Some(false), 0));
     grid.run(3, "new", &["Add?"]);
-    assert_eq!(
-        grid.known().handler_problems(),
-        ["the handler of /Add has failed once on n3, which stops the rollout: "]
-    );
+    let text = "the handler of /Add has failed once on n3, which stops the rollout: ";
+    assert_eq!(grid.known().handler_problems(), [trouble(Kind::BrokenHandler, text.to_owned())]);
     grid.run(1, "old", &["Add?"]);
     assert_eq!(grid.holds(3), Some(false));
     grid.run(3, "new", &["Add"]);

@@ -118,6 +118,8 @@ impl ClusterService {
         let (applied_routes, lags) = self.core.applied_routes.list(self.core.lead().term, state);
         let regions_per_node = ClusterSettings::of(&state.settings).get(ClusterSetting::RegionsPerNode);
         let conditions = cluster.conditions(self.core.world.clock.now_ms());
+        let (troubles, trouble_details) =
+            super::problems::to_wire(self.core.problems(cluster, &conditions, lags));
         GetStatusResponse {
             cluster_id: state.cluster.as_ref().map(|cluster| cluster.id.0.clone()).unwrap_or_default(),
             routing_epoch: state.epoch.0,
@@ -134,7 +136,8 @@ impl ClusterService {
             replicas_wanted: state.replicas_wanted().into(),
             nodes_short_of_disk: count(disks.clone().filter(|disk| disk.is_short).count()),
             disk_free_bytes_min: disks.map(|disk| disk.free_bytes).min().unwrap_or_default(),
-            troubles: self.core.problems(cluster, &conditions, lags),
+            troubles,
+            trouble_details,
             format_version: state.format_version(),
             format_version_available: self.core.format_version,
             applied_routes,

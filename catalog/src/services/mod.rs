@@ -9,7 +9,7 @@ mod definitions;
 mod holds;
 mod members;
 mod nodes;
-mod problems;
+pub(crate) mod problems;
 mod record;
 mod recovery;
 mod regions;

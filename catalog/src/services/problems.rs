@@ -9,7 +9,10 @@ use crate::{
     time::SERVER_SILENT,
 };
 use afdg_catalog_machine::{Conditions, Node, NodeState};
-use afdg_proto::pb::internal::{DiskReport, FollowerReport};
+use afdg_proto::pb::{
+    admin::{Trouble, trouble::Kind},
+    internal::{DiskReport, FollowerReport},
+};
 use afdg_runtime::{Apart, CLOCK_OFF_MS_MAX};
 use afdg_types::{Feature, NodeId, RegionId};
 use std::time::Duration;
@@ -22,6 +25,10 @@ const NOT_FOLLOWED: Duration = Duration::from_secs(10);
 /// A replica that lacks more entries than this is reported.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
+pub(crate) fn trouble(kind: Kind, text: String) -> Trouble {
+    Trouble { text, kind: kind.into(), blocked_region: 0 }
+}
+
 /// Returns the first `max` lines. If there are more, adds a line with their number and the words `rest`.
 pub(super) fn first_of(mut lines: impl Iterator<Item = String>, max: usize, rest: &str) -> Vec<String> {
     let mut first: Vec<_> = lines.by_ref().take(max).collect();
@@ -30,6 +37,14 @@ pub(super) fn first_of(mut lines: impl Iterator<Item = String>, max: usize, rest
         more => first.push(format!("{more} {rest}")),
     }
     first
+}
+
+/// Returns the field `troubles` of the cluster's status, and the field `trouble_details`.
+pub(super) fn to_wire(mut problems: Vec<Trouble>) -> (Vec<String>, Vec<Trouble>) {
+    let texts = problems.iter().map(|problem| problem.text.clone());
+    let texts = first_of(texts, PROBLEMS_MAX, "more problems; see 'afdg node list' and 'afdg region list'");
+    problems.truncate(PROBLEMS_MAX);
+    (texts, problems)
 }
 
 /// The state of another catalog server.
@@ -67,13 +82,13 @@ impl ClusterView {
 
 impl Core {
     /// Describes the cluster's problems: first a restore and shifts, then those of catalog servers, the `lags` of routing
-    /// tables, and those of region nodes and of replicas. Returns at most [`PROBLEMS_MAX`] descriptions.
+    /// tables, and those of region nodes and of replicas.
     pub(super) fn problems(
         &self,
         cluster: &ClusterView,
         conditions: &Conditions,
         lags: Vec<String>,
-    ) -> Vec<String> {
+    ) -> Vec<Trouble> {
         let other_servers = self.servers().into_iter().filter(|server| *server != self.id);
         let server_problems = other_servers.flat_map(|server| self.problems_of_server(cluster, server));
         let own_clock = clock_problem(self.clock.ahead_ms().unwrap_or(0));
@@ -84,46 +99,51 @@ impl Core {
         let node_problems = nodes.flat_map(|(id, node)| problems_of_node(cluster, *id, node));
         let regions = cluster.state.regions.keys();
         let replica_problems = regions.flat_map(|region| problems_of_replicas(cluster, *region));
-        let problems = restore_problem(cluster)
+        restore_problem(cluster)
+            .map(|text| trouble(Kind::UnfinishedRestore, text))
             .into_iter()
             .chain(cluster.shift_problems())
             .chain(server_problems)
-            .chain(self.problems_of_outsiders(cluster))
-            .chain(self.reload_problems())
-            .chain(own_clock)
+            .chain(
+                self.problems_of_outsiders(cluster).into_iter().map(|text| trouble(Kind::Unspecified, text)),
+            )
+            .chain(self.reload_problems().into_iter().map(|text| trouble(Kind::FailingReload, text)))
+            .chain(own_clock.map(|text| trouble(Kind::WrongClock, text)))
             .chain(own_disk)
-            .chain(lags)
+            .chain(lags.into_iter().map(|text| trouble(Kind::LaggingRoutes, text)))
             .chain(node_problems)
             .chain(cluster.known().handler_problems())
-            .chain(replica_problems)
+            .chain(replica_problems.map(|text| trouble(Kind::LaggingReplica, text)))
             .chain(problems_of_room(cluster, conditions))
-            .chain(super::holds::problems(&cluster.state));
-        first_of(problems, PROBLEMS_MAX, "more problems; see 'afdg node list' and 'afdg region list'")
+            .chain(super::holds::problems(&cluster.state).map(|text| trouble(Kind::Unspecified, text)))
+            .collect()
     }
 
     /// Describes the problems of another catalog server.
-    fn problems_of_server(&self, cluster: &ClusterView, server: u64) -> Vec<String> {
+    fn problems_of_server(&self, cluster: &ClusterView, server: u64) -> Vec<Trouble> {
         let address = self.addresses.of(server).unwrap_or_default();
         let mut problems = Vec::new();
         if cluster.state_of(server) == ServerState::Silent {
             let since = cluster.soft.servers.get(&server).map_or(cluster.soft.since, |seen| seen.at);
             let silent = cluster.since(since).as_secs();
-            problems
-                .push(format!("catalog server {server} ({address}) has not announced itself for {silent} s"));
-        } else if cluster.state_of(server) == ServerState::Unknown {
-            problems.push(format!(
-                "catalog server {server} ({address}) has not announced itself to the catalog's new leader yet"
+            problems.push(trouble(
+                Kind::Unspecified,
+                format!("catalog server {server} ({address}) has not announced itself for {silent} s"),
             ));
+        } else if cluster.state_of(server) == ServerState::Unknown {
+            problems.push(trouble(Kind::Unspecified, format!(
+                "catalog server {server} ({address}) has not announced itself to the catalog's new leader yet"
+            )));
         } else if let Some(seen) = cluster.soft.servers.get(&server) {
             if let Some(why) = cluster.soft.unreachable(&data_of(server), &seen.address) {
-                problems.push(format!(
+                problems.push(trouble(Kind::Unspecified, format!(
                     "catalog server {server} can't be reached at {}, its own address in its 'peers': {why}",
                     seen.address
-                ));
+                )));
             }
             let clock = clock_problem(seen.clock_ahead_ms());
-            problems
-                .extend(clock.map(|problem| format!("the clock of catalog server {server} is {problem}")));
+            let clock = clock.map(|problem| format!("the clock of catalog server {server} is {problem}"));
+            problems.extend(clock.map(|text| trouble(Kind::WrongClock, text)));
             problems.extend(disk_problem(server, &seen.disk));
         }
         problems
@@ -142,7 +162,7 @@ fn restore_problem(cluster: &ClusterView) -> Option<String> {
 }
 
 /// Describes the problems of a region node: an unreachable address, a wrong clock and a full log.
-fn problems_of_node(cluster: &ClusterView, id: NodeId, node: &Node) -> Vec<String> {
+fn problems_of_node(cluster: &ClusterView, id: NodeId, node: &Node) -> Vec<Trouble> {
     let name = label(&cluster.state, id);
     let address = cluster.address_problem(id, node).map(|why| format!("{name} is {}: {why}", node.state));
     let clock_ahead_ms = cluster.soft.nodes.get(&id).map_or(0, |seen| seen.clock_ahead_ms);
@@ -160,16 +180,18 @@ fn problems_of_node(cluster: &ClusterView, id: NodeId, node: &Node) -> Vec<Strin
             seen.wal_bytes / MIB
         ))
     });
-    address.into_iter().chain(clock).chain(log).collect()
+    let problems = [(Kind::Unspecified, address), (Kind::WrongClock, clock), (Kind::Unspecified, log)];
+    problems.into_iter().filter_map(|(kind, text)| Some(trouble(kind, text?))).collect()
 }
 
 /// Describes the repairs and drains that wait for disk space.
-fn problems_of_room(cluster: &ClusterView, conditions: &Conditions) -> impl Iterator<Item = String> {
+fn problems_of_room(cluster: &ClusterView, conditions: &Conditions) -> impl Iterator<Item = Trouble> {
     cluster.state.moves_without_room(conditions).into_iter().map(|(region, bytes)| {
-        format!(
+        let text = format!(
             "region {region} needs a new replica, but no node has room for its {} MiB: enlarge a disk, or add a node",
             bytes.div_ceil(MIB)
-        )
+        );
+        Trouble { text, blocked_region: region.0, ..Trouble::default() }
     })
 }
 
@@ -207,10 +229,11 @@ fn not_followed(follower: &FollowerReport) -> Option<String> {
 }
 
 /// Describes a lack of disk space on a catalog server. For region nodes, the status contains a count instead.
-fn disk_problem(server: u64, disk: &DiskReport) -> Option<String> {
+fn disk_problem(server: u64, disk: &DiskReport) -> Option<Trouble> {
     let free_mib = disk.free_bytes / MIB;
     disk.is_short.then(|| {
-        format!("the disk of catalog server {server} is nearly full: {free_mib} MiB are free. Make room, or it stops")
+        let text = format!("the disk of catalog server {server} is nearly full: {free_mib} MiB are free. Make room, or it stops");
+        trouble(Kind::FullDisk, text)
     })
 }
 

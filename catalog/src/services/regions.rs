@@ -1,7 +1,7 @@
 //! Splits and merges of regions: administrators' requests, and the progress that the replicas report. The reconciler and
 //! the regions' leaders carry them out.
 
-use super::{Core, cluster::ClusterView};
+use super::{Core, cluster::ClusterView, problems::trouble};
 use crate::{moves::conditions, node_names::name_nodes, repairs::Survey, shifts::is_lost};
 use afdg_catalog_machine::{
     CancelChanges, Command, Conditions, Goal, MergeRegion, Obstacle, PlannedShift, Reply, RequestedBy,
@@ -9,7 +9,7 @@ use afdg_catalog_machine::{
 };
 use afdg_proto::pb::admin::{
     self, CancelRegionChangesRequest, CancelRegionChangesResponse, MergeRegionsRequest, MergeRegionsResponse,
-    SplitRegionRequest, SplitRegionResponse,
+    SplitRegionRequest, SplitRegionResponse, Trouble, trouble::Kind,
 };
 use afdg_types::{
     GridError, Reason, RegionId, SlotRange,
@@ -139,7 +139,7 @@ impl ClusterView {
     }
 
     /// Describes stuck shifts, and splits and merges that fail repeatedly. A shift that makes progress is no problem.
-    pub(super) fn shift_problems(&self) -> Vec<String> {
+    pub(super) fn shift_problems(&self) -> Vec<Trouble> {
         let stuck = self.state.shifts.iter().filter_map(|shift| self.describe_stuck(shift));
         let reshaping = &self.state.reshaping;
         let failing = reshaping.intents.iter().filter_map(|(region, intent)| {
@@ -160,7 +160,13 @@ impl ClusterView {
             format!("the rebuilt catalog does not know region {region}; its data on {nodes} is kept, but not used")
         });
         let waiting = Survey::new(&self.state, &self.soft, self.now, self.lease).problems();
-        waiting.into_iter().chain(stuck).chain(failing).chain(unverified).chain(unknown).collect()
+        waiting
+            .into_iter()
+            .chain(stuck.map(|text| trouble(Kind::StuckShift, text)))
+            .chain(failing.map(|text| trouble(Kind::FailingShifts, text)))
+            .chain(unverified.map(|text| trouble(Kind::UnfinishedRebuild, text)))
+            .chain(unknown.map(|text| trouble(Kind::UnknownRegion, text)))
+            .collect()
     }
 
     fn describe_stuck(&self, shift: &Shift) -> Option<String> {
@@ -284,10 +290,9 @@ mod tests {
             ClusterView { state: Arc::new(state), soft, now, lease: Duration::from_secs(2) }.shift_problems()
         };
         assert!(problems(true, true).is_empty() && problems(false, false).is_empty());
-        assert!(
-            problems(true, false)[0]
-                .starts_with("the shift of 16384 slots from region 1 to region 2 is stuck")
-        );
+        let stuck = problems(true, false).remove(0);
+        assert!(stuck.text.starts_with("the shift of 16384 slots from region 1 to region 2 is stuck"));
+        assert_eq!(stuck.kind(), Kind::StuckShift);
     }
 
     #[test]

@@ -212,16 +212,16 @@ fn table(indexes: &[Index]) -> Table {
 }
 
 fn is_built(index: &Index) -> bool {
-    state_of(index) == "ready"
+    index.silent_regions.is_empty() && index.regions_built >= index.regions.max(1)
 }
 
 fn state_of(index: &Index) -> &'static str {
-    if !index.silent_regions.is_empty() {
-        "unknown"
-    } else if index.regions_built < index.regions.max(1) {
+    if is_built(index) {
+        "ready"
+    } else if index.silent_regions.is_empty() {
         "building"
     } else {
-        "ready"
+        "unknown"
     }
 }
 

@@ -239,7 +239,8 @@ async fn obstacle_to_drain(
     nodes: &[Node],
     drained: &[u64],
 ) -> anyhow::Result<Option<String>> {
-    let (regions, troubles) = (topology::regions(client).await?, topology::status(client).await?.troubles);
+    let (regions, troubles) =
+        (topology::regions(client).await?, topology::status(client).await?.trouble_details);
     let mut staying =
         regions.iter().filter(|region| region.replicas.iter().any(|node| drained.contains(node)));
     Ok(staying.find_map(|Region { id, replicas, leader, r#move, .. }| {
@@ -250,7 +251,10 @@ async fn obstacle_to_drain(
             Some(planned) => Some(format!("the move of region {id} waits: {}", planned.obstacle)),
             None if *leader == 0 => Some(format!("region {id} has no leader")),
             None if !nodes.iter().any(may_receive) => Some(format!("no live node can take region {id}")),
-            None => troubles.iter().find(|trouble| trouble.starts_with(&format!("region {id} "))).cloned(),
+            None => troubles
+                .iter()
+                .find(|trouble| trouble.blocked_region == *id)
+                .map(|trouble| trouble.text.clone()),
         }
     }))
 }

@@ -125,9 +125,10 @@ pub fn state(node: &Node) -> String {
 }
 
 pub fn tone(node: &Node) -> Tone {
-    match state(node).as_str() {
+    match node.state.as_str() {
+        _ if node.has_left => Tone::Faint,
+        _ if node.is_drained => Tone::Warning,
         "live" => Tone::Good,
-        "left" => Tone::Faint,
         "dead" => Tone::Bad,
         _ => Tone::Warning,
     }

@@ -10,7 +10,10 @@ use crate::{
 };
 use afdg_client::internal::Pages;
 use afdg_proto::{
-    pb::admin::{AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest, Node},
+    pb::admin::{
+        AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest, Node, Trouble,
+        trouble::Kind as TroubleKind,
+    },
     status::to_call_error,
 };
 use afdg_runtime::process;
@@ -46,8 +49,6 @@ pub struct StatusArgs {
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A running node has normally sent a heartbeat after this time.
 const HEARTBEAT_AWAITED: Duration = Duration::from_millis(750);
-/// The beginning of the catalog's descriptions of broken handlers.
-const BROKEN_HANDLER: &str = "the handler of ";
 
 pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (status, wrong, waiting) =
@@ -125,7 +126,7 @@ async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {
     }
     let (dead_letters, stuck_turns) = (dead_letters.ok(), stuck_turns.ok());
     if args.ignore_handlers {
-        wrong.retain(|problem| !problem.starts_with(BROKEN_HANDLER));
+        wrong.retain(|text| kind_of(&status, text) != TroubleKind::BrokenHandler);
     } else {
         wrong.extend(stuck_turns.and_then(trouble_of_stuck));
         wrong.extend(stopped);
@@ -217,6 +218,16 @@ pub fn troubles(status: &GetStatusResponse) -> Vec<String> {
     }
     wrong.extend(status.troubles.iter().cloned());
     wrong
+}
+
+/// Returns the kind of one of the status's `troubles`, if the servers have reported it.
+pub fn kind_of(status: &GetStatusResponse, trouble: &str) -> TroubleKind {
+    status
+        .trouble_details
+        .iter()
+        .find(|details| details.text == trouble)
+        .map(Trouble::kind)
+        .unwrap_or_default()
 }
 
 pub fn troubles_of_regions(status: &GetStatusResponse) -> Vec<String> {
@@ -379,6 +390,15 @@ mod tests {
             replicas_wanted: 3,
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn a_trouble_has_the_kind_that_the_servers_report_whatever_its_words() {
+        let broken =
+            Trouble { text: "a".to_owned(), kind: TroubleKind::BrokenHandler.into(), blocked_region: 0 };
+        let status = GetStatusResponse { trouble_details: vec![broken], ..well() };
+        assert_eq!(kind_of(&status, "a"), TroubleKind::BrokenHandler);
+        assert_eq!(kind_of(&status, "the handler of a.B/C has failed once"), TroubleKind::Unspecified);
     }
 
     #[test]

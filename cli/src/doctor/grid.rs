@@ -7,7 +7,7 @@ use crate::{
     context::Target,
     output::{bytes, entries, grouped},
 };
-use afdg_proto::pb::admin::{GetStatusResponse, Node, Region};
+use afdg_proto::pb::admin::{GetStatusResponse, Node, Region, trouble::Kind};
 use afdg_runtime::CLOCK_OFF_MS_MAX;
 use afdg_types::Reason;
 use std::time::Duration;
@@ -148,21 +148,25 @@ fn check_disks(nodes: &[Node], report: &mut Report) {
 /// Assigns the troubles that the servers have found to checks. Unknown kinds count as problems of servers.
 fn check_troubles(status: &GetStatusResponse, regions: &[Region], report: &mut Report) {
     for trouble in &status.troubles {
-        let (check, advice) = match trouble.split(" of ").next() {
-            Some("the reload") => (Check::Servers, FIX_RELOAD),
-            Some("the handler") => (Check::Servers, FIX_HANDLER),
-            Some("the clock") => (Check::Clocks, SET_CLOCK),
-            Some("the replica") => (Check::Lag, CATCH_UP),
-            Some("the routing table") => (Check::Lag, REACH_CATALOG),
-            Some("the restore") => (Check::Regions, RESTORE_AGAIN),
-            Some("the shift") => (Check::Regions, END_SHIFT),
-            Some("the split" | "the merge") => (Check::Regions, FIND_CAUSE),
-            Some("the rebuild") => (Check::Regions, START_NODES),
-            Some("the disk") => (Check::Disks, MAKE_ROOM),
-            _ if trouble.starts_with("the rebuilt catalog") => (Check::Regions, CHECK_DATA),
-            _ => (Check::Servers, START_SERVER),
+        let (check, advice) = match status::kind_of(status, trouble) {
+            Kind::FailingReload => (Check::Servers, FIX_RELOAD),
+            Kind::BrokenHandler => (Check::Servers, FIX_HANDLER),
+            Kind::WrongClock => (Check::Clocks, SET_CLOCK),
+            Kind::LaggingReplica => (Check::Lag, CATCH_UP),
+            Kind::LaggingRoutes => (Check::Lag, REACH_CATALOG),
+            Kind::UnfinishedRestore => (Check::Regions, RESTORE_AGAIN),
+            Kind::StuckShift => (Check::Regions, END_SHIFT),
+            Kind::FailingShifts => (Check::Regions, FIND_CAUSE),
+            Kind::UnfinishedRebuild => (Check::Regions, START_NODES),
+            Kind::UnknownRegion => (Check::Regions, CHECK_DATA),
+            Kind::FullDisk => (Check::Disks, MAKE_ROOM),
+            Kind::Unspecified => (Check::Servers, START_SERVER),
         };
         report.problem(check, trouble, advice);
+    }
+    // Without details, any of the troubles may be a wrong clock.
+    if !status.troubles.is_empty() && status.trouble_details.is_empty() {
+        return;
     }
     report.ok(
         Check::Clocks,

@@ -19,8 +19,8 @@ use afdg_proto::{
         MoveReplicaResponse, RecoverRegionRequest, RecoverRegionResponse, RemoveCatalogServerRequest,
         RemoveCatalogServerResponse, RemoveTypeRequest, RemoveTypeResponse, SetSettingsRequest,
         SetSettingsResponse, SetTypeLimitsRequest, SetTypeLimitsResponse, SplitRegionRequest,
-        SplitRegionResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeClusterRequest,
-        UpgradeClusterResponse, cluster_server::Cluster,
+        SplitRegionResponse, TransferLeaderRequest, TransferLeaderResponse, Trouble, UpgradeClusterRequest,
+        UpgradeClusterResponse, cluster_server::Cluster, trouble::Kind,
     },
     status::of_grid_error,
 };
@@ -68,7 +68,9 @@ impl ClusterAdmin {
         if ahead_ms.unsigned_abs() > CLOCK_OFF_MS_MAX {
             let text = "the clock of the extension that was asked is";
             let rest = "the cluster's time; set it. Until then it is corrected";
-            status.troubles.push(format!("{text} {} {rest}", Apart(ahead_ms)));
+            let text = format!("{text} {} {rest}", Apart(ahead_ms));
+            status.troubles.push(text.clone());
+            status.trouble_details.push(Trouble { text, kind: Kind::WrongClock.into(), blocked_region: 0 });
         }
         Ok(status)
     }

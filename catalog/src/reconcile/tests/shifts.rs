@@ -248,8 +248,8 @@ fn slots_do_not_return_to_an_older_copy_while_a_node_may_have_kept_a_newer_one()
     let ownership = Some(Arc::new(whole));
     keep(&mut catalog, Report { ownership: ownership.clone(), ..old });
     assert!(!repairs(&catalog));
-    assert!(problems(&catalog)[0].ends_with("Run 'afdg region recover 2 --from a'"));
+    assert!(problems(&catalog)[0].text.ends_with("Run 'afdg region recover 2 --from a'"));
 
     catalog.owns(2, 2, &[]).ownership = ownership;
-    assert!(!problems(&catalog)[0].contains("--from"), "the leader has all its slots itself");
+    assert!(!problems(&catalog)[0].text.contains("--from"), "the leader has all its slots itself");
 }
