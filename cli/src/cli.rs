@@ -263,7 +263,8 @@ mod tests {
     #[test]
     fn a_flag_has_one_name_and_a_name_has_one_meaning() {
         let root = Cli::command();
-        let (mut meanings, mut names) = (BTreeMap::new(), BTreeMap::new());
+        let mut meanings = BTreeMap::new();
+        let mut names = BTreeMap::new();
         for flag in with_descendants(&root).into_iter().flat_map(clap::Command::get_arguments) {
             let Some(name) = flag.get_long() else { continue };
             assert_eq!(flag.get_all_aliases().unwrap_or_default(), [""; 0], "--{name}");

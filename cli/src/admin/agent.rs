@@ -313,7 +313,8 @@ async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
     let command = if dry_run { None } else { Some(bulk_command(selection.count(&client).await?)) };
     let filter = args.agent_type.as_ref().map(|agent_type| format!("type {agent_type}")).unwrap_or_default();
     let template = DeleteAgentsRequest { agents: Vec::new(), actor, reason, filter, command };
-    let (mut deleted, mut failures) = (0, Vec::new());
+    let mut deleted = 0;
+    let mut failures = Vec::new();
     while let Some(agents) = selection.next_batch(&client).await? {
         if dry_run {
             agents.iter().try_for_each(|agent| match args.output.output {

@@ -124,7 +124,8 @@ impl KeyArgs {
 pub async fn run(args: BackupArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         BackupCommand::Create { location, full, without_region, endpoint, output: format } => {
-            let (key, grid) = (location.key.read()?, Client::connect(&endpoint).await?.for_backups());
+            let key = location.key.read()?;
+            let grid = Client::connect(&endpoint).await?.for_backups();
             let repository = Repository::open_or_create(&location.location, key)?;
             let created = afdg_backup::create_without(&grid, &repository, full, &without_region).await;
             let manifest = created.context("can't create a backup")?;
@@ -198,7 +199,8 @@ async fn verify(
     format: Format,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let (mut code, mut results) = (process::EXIT_OK, Vec::new());
+    let mut code = process::EXIT_OK;
+    let mut results = Vec::new();
     for id in selected {
         let mut missing = Vec::new();
         let check = async {

@@ -22,7 +22,9 @@ pub struct CancelArgs {
 }
 
 pub async fn run(args: CancelArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (region, dry_run, (actor, reason)) = (args.region, args.change.dry_run, args.change.checked()?);
+    let region = args.region;
+    let dry_run = args.change.dry_run;
+    let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
     let request = CancelRegionChangesRequest { region, dry_run, actor, reason };
     let done = client.cluster().cancel_region_changes(request).await;

@@ -104,11 +104,13 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 async fn upgrade(args: UpgradeArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
+    let dry_run = args.change.dry_run;
+    let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
     let done = client.cluster().upgrade_cluster(UpgradeClusterRequest { dry_run, actor, reason }).await;
     let done = response_of_change(done, &client, "upgrade the cluster")?;
-    let (before, after) = (done.format_version_before, done.format_version_after);
+    let before = done.format_version_before;
+    let after = done.format_version_after;
     match args.output.output {
         Format::Json => output.json(&json!({"before": before, "after": after, "dry_run": dry_run}))?,
         Format::Table if before == after => {

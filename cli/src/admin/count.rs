@@ -36,7 +36,8 @@ pub async fn run(args: CountArgs, output: &mut Output) -> anyhow::Result<u8> {
         page_size: LIST_AGENTS_MAX,
         ..Default::default()
     };
-    let (mut pager, mut types) = (Pager::new(request), BTreeMap::<String, u64>::new());
+    let mut pager = Pager::new(request);
+    let mut types = BTreeMap::<String, u64>::new();
     while let Some(page) = pager.next(async |request| client.agents().list_agents(request).await).await {
         for agent in response_of_read(page, &client, "count agents")?.agents {
             *types.entry(agent.split('/').next().unwrap_or_default().to_owned()).or_default() += 1;

@@ -380,7 +380,8 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
         return Ok(process::EXIT_OK);
     }
     let names = letters.into_iter().map(|letter| letter.name).collect();
-    let (action, filter) = (action.into(), args.names.is_empty().then_some(filter));
+    let action = action.into();
+    let filter = args.names.is_empty().then_some(filter);
     let request = SettleDeadLettersRequest { names, action, actor, reason, filter, command: None };
     let settled = settle_all(&client, kind, request).await?;
     match args.output.output {
@@ -397,7 +398,8 @@ pub async fn settle_all(
     mut request: SettleDeadLettersRequest,
 ) -> anyhow::Result<u32> {
     let names = std::mem::take(&mut request.names);
-    let (mut settled, command) = (0, Some(bulk_command(names.len())));
+    let mut settled = 0;
+    let command = Some(bulk_command(names.len()));
     for part in names.chunks(SETTLED_AT_ONCE) {
         let request = SettleDeadLettersRequest { names: part.to_vec(), command, ..request.clone() };
         let done = client.dead_letters().settle_dead_letters(request).await;

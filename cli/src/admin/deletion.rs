@@ -78,7 +78,8 @@ async fn with_history(client: &Client, agent_type: &str) -> anyhow::Result<BTree
     let fetch = async |request| {
         response_of_read(client.messages().list_finished_messages(request).await, client, "list workflows")
     };
-    let (mut agents, mut gaps) = (BTreeSet::new(), Gaps::default());
+    let mut agents = BTreeSet::new();
+    let mut gaps = Gaps::default();
     while let Some(page) = pages.next(fetch).await? {
         gaps.add(&page.silent_regions);
         agents.extend(page.messages.into_iter().map(|message| message.agent));

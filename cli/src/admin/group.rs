@@ -161,7 +161,8 @@ async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
 
 fn print_description(found: DescribeGroupResponse, output: &mut Output) -> std::io::Result<()> {
     let DescribeGroupResponse { group, generation, protocol, members, positions, .. } = found;
-    let (group, mut fields) = (group.unwrap_or_default(), Table::fields());
+    let group = group.unwrap_or_default();
+    let mut fields = Table::fields();
     let mut lag = or_dash(group.lag.map(grouped));
     if group.lag.is_some() && group.lag_without_offset > 0 {
         lag += &format!(" ({} in partitions without an offset)", grouped(group.lag_without_offset));
@@ -255,7 +256,8 @@ async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
         Start::Offset(offset) => To::Offset(offset),
         Start::Time(time_ms) => To::TimeMs(time_ms),
     });
-    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
+    let dry_run = change.dry_run;
+    let (actor, reason) = change.checked()?;
     let client = Client::connect(&target.endpoint).await?;
     let request =
         SeekGroupRequest { name: target.name.clone(), topic, partition, to, dry_run, actor, reason };

@@ -136,11 +136,13 @@ async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow
 
 /// Returns the first pages of a search for agents with a value at `path`. Returns none if the search fails.
 async fn sample(client: &Client, agent_type: &str, path: &str) -> Vec<SearchAgentsResponse> {
-    let (r#type, conditions) = (agent_type.to_owned(), vec![format!("{path} != null")]);
+    let r#type = agent_type.to_owned();
+    let conditions = vec![format!("{path} != null")];
     let mut search =
         Pages::new(SearchAgentsRequest { r#type, conditions, page_size: 1, ..Default::default() });
     let fetch = async |request| client.agents().search_agents(request).await.map(Response::into_inner);
-    let (mut pages, mut checked) = (Vec::new(), 0);
+    let mut pages = Vec::new();
+    let mut checked = 0;
     while pages.len() < SAMPLE_PAGES_MAX && checked < SAMPLE_AGENTS_TARGET {
         let Ok(page) = search.next(fetch).await else { return Vec::new() };
         let Some(page) = page else { break };

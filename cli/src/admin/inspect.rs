@@ -103,7 +103,8 @@ async fn fetch(args: &InspectArgs, items_max: Option<u32>) -> anyhow::Result<Ins
     let mut found = fetch_page(&client, first.clone()).await?;
     let later = InspectAgentRequest { messages_max: 1, ..first };
     while found.entities.len() < limit && !found.next_page_token.is_empty() {
-        let (page_token, page_size) = (found.next_page_token, page_size(found.entities.len()));
+        let page_token = found.next_page_token;
+        let page_size = page_size(found.entities.len());
         let page =
             fetch_page(&client, InspectAgentRequest { page_token, page_size, ..later.clone() }).await?;
         found.entities.extend(page.entities);

@@ -159,7 +159,8 @@ async fn set(
     change: ActorArgs,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let (Settings { at_once, per_second, per_minute }, (actor, reason)) = (settings, change.checked()?);
+    let Settings { at_once, per_second, per_minute } = settings;
+    let (actor, reason) = change.checked()?;
     let client = Client::connect(&target.endpoint).await?;
     let request = SetLimitRequest { name: target.name, at_once, per_second, per_minute, actor, reason };
     let result = client.limits().set_limit(request).await;
@@ -171,7 +172,8 @@ async fn set(
 }
 
 async fn delete(target: Target, change: ActorArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (name, (actor, reason)) = (target.name, change.checked()?);
+    let name = target.name;
+    let (actor, reason) = change.checked()?;
     let client = Client::connect(&target.endpoint).await?;
     let request = DeleteLimitRequest { name: name.clone(), actor, reason };
     let result = client.limits().delete_limit(request).await;

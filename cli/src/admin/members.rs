@@ -213,7 +213,8 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
         return Ok(output.prose("see 'afdg node list' for the progress")?);
     }
     let look = || async {
-        let (known, mut left) = (topology::nodes(&client).await?, Vec::new());
+        let known = topology::nodes(&client).await?;
+        let mut left = Vec::new();
         for node in known.iter().filter(|node| nodes.contains(&node.id)) {
             if !node.is_drained && node.replicas > 0 {
                 let why = format!("the drain of {} was ended; see 'afdg audit list'", node.name);
@@ -239,8 +240,8 @@ async fn obstacle_to_drain(
     nodes: &[Node],
     drained: &[u64],
 ) -> anyhow::Result<Option<String>> {
-    let (regions, troubles) =
-        (topology::regions(client).await?, topology::status(client).await?.trouble_details);
+    let regions = topology::regions(client).await?;
+    let troubles = topology::status(client).await?.trouble_details;
     let mut staying =
         regions.iter().filter(|region| region.replicas.iter().any(|node| drained.contains(node)));
     Ok(staying.find_map(|Region { id, replicas, leader, r#move, .. }| {
@@ -309,7 +310,8 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
     let known = topology::nodes(&client).await?;
-    let (from, to) = (find(&known, &args.from)?, find(&known, &args.to)?);
+    let from = find(&known, &args.from)?;
+    let to = find(&known, &args.to)?;
     let what = format!("the replica of region {} from {} to {}", args.region, from.name, to.name);
     let regions = topology::regions(&client).await?;
     let moved = regions.iter().find(|region| region.id == args.region);

@@ -175,7 +175,7 @@ pub fn quarantine_as_json(
 
 /// Describes the crash as an error of its message.
 pub fn as_error(Quarantine { agent, method, message_id, node, cause, at_ms }: Quarantine) -> HandledMessage {
-    let (reason, error) =
-        (Reason::HandlerCrashed.to_string(), format!("message {message_id} has crashed {node}: {cause}"));
+    let reason = Reason::HandlerCrashed.to_string();
+    let error = format!("message {message_id} has crashed {node}: {cause}");
     HandledMessage { agent, method, message_id, at_ms, reason, error, ..HandledMessage::default() }
 }

@@ -66,14 +66,16 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let (accept_loss, region, from_node) = (args.accept_loss, 0, 0);
-    let probe = RecoverRegionRequest { region, from_node, dry_run: true, actor, reason, accept_loss };
+    let accept_loss = args.accept_loss;
+    let probe = RecoverRegionRequest { region: 0, from_node: 0, dry_run: true, actor, reason, accept_loss };
     if args.regions.is_empty() && !args.all {
         return accept_lost_slots(&client, RecoverRegionRequest { dry_run, ..probe }, args.yes, output).await;
     }
-    let (nodes, regions) = (topology::nodes(&client).await?, topology::regions(&client).await?);
+    let nodes = topology::nodes(&client).await?;
+    let regions = topology::regions(&client).await?;
     let from = args.from.as_deref().map(|name| find(&nodes, name)).transpose()?.map(|node| node.id);
-    let (mut selected, mut without_replica) = (BTreeSet::from_iter(args.regions), Vec::new());
+    let mut selected = BTreeSet::from_iter(args.regions);
+    let mut without_replica = Vec::new();
     for region in regions.iter().filter(|_| args.all) {
         match live_replicas(region, &nodes).len() {
             // The region has no data to lose.
@@ -114,7 +116,8 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
         return usage("not confirmed; nothing was changed");
     }
     for Plan { request, .. } in plans.into_iter().filter(|_| !dry_run) {
-        let (id, from) = (request.region, label(&nodes, request.from_node));
+        let id = request.region;
+        let from = label(&nodes, request.from_node);
         let done = client.cluster().recover_region(RecoverRegionRequest { dry_run: false, ..request }).await;
         response_of_change(done, &client, format_args!("recover region {id} from {from}"))?;
         output.prose(format_args!("region {id} continues on {from}"))?;

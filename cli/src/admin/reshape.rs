@@ -63,7 +63,8 @@ struct Change {
 }
 
 pub async fn split(SplitArgs { region, options }: SplitArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (dry_run, (actor, reason)) = (options.change.dry_run, options.change.checked()?);
+    let dry_run = options.change.dry_run;
+    let (actor, reason) = options.change.checked()?;
     let client = Client::connect(&options.endpoint).await?;
     let regions_per_node = check(&client, [region]).await?;
     let done = client.cluster().split_region(SplitRegionRequest { region, dry_run, actor, reason }).await;
@@ -75,7 +76,8 @@ pub async fn split(SplitArgs { region, options }: SplitArgs, output: &mut Output
 
 pub async fn merge(args: MergeArgs, output: &mut Output) -> anyhow::Result<()> {
     let MergeArgs { region, into, options } = args;
-    let (dry_run, (actor, reason)) = (options.change.dry_run, options.change.checked()?);
+    let dry_run = options.change.dry_run;
+    let (actor, reason) = options.change.checked()?;
     if into == Some(region) {
         return usage(format!("region {region} can't be merged into itself"));
     }
@@ -125,7 +127,8 @@ impl Change {
                 self.kind()
             ));
         }
-        let (region, is) = (self.region, if dry_run { "would be" } else { "is being" });
+        let region = self.region;
+        let is = if dry_run { "would be" } else { "is being" };
         match self.new_region {
             Some(new) => output.prose(format_args!("region {region} {is} split; the new region is {new}"))?,
             None => output.prose(format_args!("region {region} {is} merged and removed"))?,
@@ -163,7 +166,8 @@ impl Change {
         within: Duration,
         mut tell: impl FnMut(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let (give_up, mut last) = (Instant::now() + within, String::new());
+        let give_up = Instant::now() + within;
+        let mut last = String::new();
         loop {
             let now = match topology::regions_with_changes(client).await {
                 Ok(listed) => match self.progress(&listed)? {

@@ -57,7 +57,8 @@ struct Entry {
 }
 
 pub async fn run(args: ApplyArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
+    let dry_run = args.change.dry_run;
+    let (actor, reason) = args.change.checked()?;
     let mut wanted = read(&args.file)?;
     let client = Client::connect(&args.endpoint).await?;
     let listed = rule::list(&client).await?;

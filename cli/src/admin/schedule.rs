@@ -223,7 +223,8 @@ async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<u8> {
         tell(format_args!("{count} would be cancelled"));
         return Ok(process::EXIT_OK);
     }
-    let (mut cancelled, command) = (0, Some(super::bulk_command(found.len())));
+    let mut cancelled = 0;
+    let command = Some(super::bulk_command(found.len()));
     for part in found.chunks(CANCELLED_AT_ONCE) {
         let name =
             |schedule: &Schedule| ScheduleName { agent: schedule.agent.clone(), name: schedule.name.clone() };

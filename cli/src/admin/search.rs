@@ -184,8 +184,8 @@ impl Tally {
     }
 
     fn why_empty(&self) -> String {
-        let (summary, inspect) =
-            (self.summary(), "'afdg agent inspect TYPE/KEY' shows the entities and fields of an agent");
+        let summary = self.summary();
+        let inspect = "'afdg agent inspect TYPE/KEY' shows the entities and fields of an agent";
         match (self.has_index, self.checked, self.comparable) {
             (false, 0, _) => "there are no agents with data".to_owned(),
             (false, _, 0) => {

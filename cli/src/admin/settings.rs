@@ -41,7 +41,8 @@ fn whole_number(text: &str) -> Option<u64> {
 
 /// Returns the new values, and the names to reset to their defaults. Fails if a name occurs twice.
 pub fn sorted_changes(changes: Vec<Change>) -> anyhow::Result<(HashMap<String, u64>, Vec<String>)> {
-    let (mut set, mut reset) = (HashMap::new(), Vec::new());
+    let mut set = HashMap::new();
+    let mut reset = Vec::new();
     for (name, value) in changes {
         if set.contains_key(&name) || reset.contains(&name) {
             return usage(format!("{name} is given twice"));

@@ -51,7 +51,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const HEARTBEAT_AWAITED: Duration = Duration::from_millis(750);
 
 pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (status, wrong, waiting) =
+    let Findings { status, wrong, waiting } =
         if args.wait { look_until_healthy(&args).await } else { look(&args).await }?;
     let openness = rule::openness(&Client::connect(&args.endpoint).await?, status.format_version).await;
     match args.output.output {
@@ -61,18 +61,23 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if wrong.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
 }
 
-/// The status, the descriptions of all problems, and what waits for an operator.
-type Findings = (GetStatusResponse, Vec<String>, Waiting);
+struct Findings {
+    status: GetStatusResponse,
+    /// The descriptions of all problems.
+    wrong: Vec<String>,
+    waiting: Waiting,
+}
 
 /// Returns the first findings without a problem, or the last ones before the timeout.
 async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
     let mut last = Err(anyhow::anyhow!("the grid has not answered in time"));
     let looking = async {
-        let (began, mut told) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut told = String::new();
         loop {
             last = Box::pin(look_since(args, began)).await;
             let problem = match &last {
-                Ok((_, wrong, _)) => wrong.first().cloned(),
+                Ok(findings) => findings.wrong.first().cloned(),
                 Err(error) => (exit_code(error) != process::EXIT_USAGE).then(|| format!("{error:#}")),
             };
             let Some(problem) = problem else { return };
@@ -92,7 +97,7 @@ async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
 /// Like [`look`], but only heartbeats after `began` count. The catalog lists a node that has just stopped as live until
 /// its lease ends.
 async fn look_since(args: &StatusArgs, began: Instant) -> anyhow::Result<Findings> {
-    let (status, mut wrong, waiting) = look(args).await?;
+    let Findings { status, mut wrong, waiting } = look(args).await?;
     if wrong.is_empty() {
         let client = Client::connect(&args.endpoint).await?;
         tokio::time::sleep(HEARTBEAT_AWAITED.saturating_sub(began.elapsed())).await;
@@ -105,7 +110,7 @@ async fn look_since(args: &StatusArgs, began: Instant) -> anyhow::Result<Finding
             nodes.iter().filter(is_silent).map(|node| format!("{} has sent no heartbeat", node.name)),
         );
     }
-    Ok((status, wrong, waiting))
+    Ok(Findings { status, wrong, waiting })
 }
 
 async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {
@@ -124,14 +129,15 @@ async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {
     {
         wrong.push(format!("a region is not ready: {error}"));
     }
-    let (dead_letters, stuck_turns) = (dead_letters.ok(), stuck_turns.ok());
+    let dead_letters = dead_letters.ok();
+    let stuck_turns = stuck_turns.ok();
     if args.ignore_handlers {
         wrong.retain(|text| kind_of(&status, text) != TroubleKind::BrokenHandler);
     } else {
         wrong.extend(stuck_turns.and_then(trouble_of_stuck));
         wrong.extend(stopped);
     }
-    Ok((status, wrong, Waiting { dead_letters, stuck_turns }))
+    Ok(Findings { status, wrong, waiting: Waiting { dead_letters, stuck_turns } })
 }
 
 /// Numbers of dead letters and stuck turns, which wait for an operator. `None` if unknown.
@@ -263,7 +269,8 @@ fn print(
         if wrong.is_empty() { "no problems" } else { "impaired; 'afdg doctor' gives advice" },
     );
     fields.tint_field(if wrong.is_empty() { Tone::Good } else { Tone::Bad });
-    let (used, available) = (status.format_version, status.format_version_available);
+    let used = status.format_version;
+    let available = status.format_version_available;
     if used < available {
         fields.field("format version", format!("{used}; 'afdg cluster upgrade' raises it to {available}"));
     }

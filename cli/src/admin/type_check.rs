@@ -68,7 +68,8 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
     let known = fetch_types(&client).await?;
     args.types.iter().try_for_each(|name| known.named(name).map(drop))?;
-    let (mut input, mut existing) = (Vec::new(), Some(existing(&client).await?));
+    let mut input = Vec::new();
+    let mut existing = Some(existing(&client).await?);
     // Types are also known while the catalog can't be reached.
     let nodes = topology::nodes(&client).await.unwrap_or_default();
     let mut recent_schemas: Vec<u64> = nodes.into_iter().flat_map(|node| node.recent_schemas).collect();
@@ -83,7 +84,8 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
             .await;
         let inspected = response_of_read(inspected, &client, format_args!("read data of {}", found.name))?;
         let InspectTypeResponse { r#type: deployed, items, workflows, workflows_too_large } = inspected;
-        let (existing, is_of_all_types) = (existing.take(), args.types.is_empty());
+        let existing = existing.take();
+        let is_of_all_types = args.types.is_empty();
         let recent_schemas = std::mem::take(&mut recent_schemas);
         Input { deployed, items, workflows, workflows_too_large, existing, is_of_all_types, recent_schemas }
             .encode_length_delimited(&mut input)?;

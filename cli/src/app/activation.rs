@@ -40,7 +40,8 @@ pub(super) struct ActivationArgs {
 
 pub(super) async fn finish(
     client: &Client,
-    (app, opened): (&str, &OpenDeploymentResponse),
+    app: &str,
+    opened: &OpenDeploymentResponse,
     args: &ActivationArgs,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
@@ -89,11 +90,13 @@ async fn advance(
     name: &str,
     timeout: Duration,
 ) -> anyhow::Result<AdvanceDeploymentResponse> {
-    let (mut waiting, mut findings, mut phase) = (Waiting::begin(timeout), Vec::new(), Phase::Staging);
+    let mut waiting = Waiting::begin(timeout);
+    let mut findings = Vec::new();
+    let mut phase = Phase::Staging;
     let send = async |request| client.apps().advance_deployment(request).await;
     loop {
         let step = async {
-            let mut step = insist(client, ("continue the deployment", &mut waiting), request, send).await?;
+            let mut step = insist(client, "continue the deployment", &mut waiting, request, send).await?;
             findings.append(&mut step.findings);
             if !matches!(step.phase(), Phase::Staging | Phase::Confirming) {
                 return anyhow::Ok(Some(AdvanceDeploymentResponse {

@@ -101,18 +101,20 @@ pub async fn rollback(args: RollbackArgs, output: &mut Output) -> anyhow::Result
     };
     let send = async |request| client.apps().open_deployment(request).await;
     let opened =
-        insist(&client, (&format!("roll {app} back"), &mut Waiting::begin(args.timeout)), &request, send)
+        insist(&client, &format!("roll {app} back"), &mut Waiting::begin(args.timeout), &request, send)
             .await?;
-    activation::finish(&client, (&app, &opened), &args, output).await
+    activation::finish(&client, &app, &opened, &args, output).await
 }
 
 pub async fn retire(args: RetireArgs, output: &mut Output) -> anyhow::Result<u8> {
     let RetireArgs { app, release, force, change, endpoint, output: OutputArgs { output: format } } = args;
-    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
-    let (client, name) = (Client::connect(&endpoint).await?, format!("release {release} of {app}"));
+    let dry_run = change.dry_run;
+    let (actor, reason) = change.checked()?;
+    let client = Client::connect(&endpoint).await?;
+    let name = format!("release {release} of {app}");
     let request = RetireReleaseRequest { app: app.clone(), release, force, dry_run, actor, reason };
     let send = async |request| client.apps().retire_release(request).await;
-    let done = ask(&client, (&format!("retire {name}"), Purpose::Change), request, send).await?;
+    let done = ask(&client, &format!("retire {name}"), Purpose::Change, request, send).await?;
     let is_accepted = force || done.findings.iter().all(|found| found.errors.is_empty());
     if format == Format::Json {
         let findings = findings_as_json(&done.findings);
@@ -140,7 +142,8 @@ pub async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<u8>
     let send = async |request| client.apps().remove_app(request).await;
     ask(
         &client,
-        (&format!("remove {app}"), Purpose::Change),
+        &format!("remove {app}"),
+        Purpose::Change,
         RemoveAppRequest { app: app.clone(), actor, reason },
         send,
     )

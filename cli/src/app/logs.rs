@@ -43,13 +43,14 @@ pub struct LogsArgs {
 }
 
 pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (client, format) = (Client::connect(&args.endpoint).await?, args.output.output);
+    let client = Client::connect(&args.endpoint).await?;
+    let format = args.output.output;
     let limit = if args.limit == 0 { LINES_MAX } else { args.limit };
     let mut request = ListLogLinesRequest { app: args.app.clone(), limit, ..Default::default() };
     // The lines of a failed first deployment have no app.
     let is_known = !show::fetch(&client, &args.app).await?.is_empty();
     let send = async |request| client.messages().list_log_lines(request).await;
-    let mut page = ask(&client, (ACTION, Purpose::Read), request.clone(), send).await?;
+    let mut page = ask(&client, ACTION, Purpose::Read, request.clone(), send).await?;
     ensure!(
         is_known || args.follow || !page.lines.is_empty(),
         "there is no app '{}'; see 'afdg app list'",
@@ -68,8 +69,10 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
         if page.lines.is_empty() {
             tokio::time::sleep(FOLLOW_PAUSE).await;
         }
-        (silent, request.after, request.limit) = (page.silent_nodes, page.cursor, LINES_MAX);
-        page = insist(&client, (ACTION, &mut Waiting::begin(Duration::MAX)), &request, send).await?;
+        silent = page.silent_nodes;
+        request.after = page.cursor;
+        request.limit = LINES_MAX;
+        page = insist(&client, ACTION, &mut Waiting::begin(Duration::MAX), &request, send).await?;
     }
     if page.lines.is_empty() && format == Format::Table {
         output.line("no lines found; a node forgets its lines when it restarts")?;

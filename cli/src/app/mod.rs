@@ -72,7 +72,8 @@ fn app_name(text: &str) -> Result<String, String> {
 /// Makes one attempt of a request.
 async fn ask<M, T>(
     client: &Client,
-    (action, purpose): (&str, Purpose),
+    action: &str,
+    purpose: Purpose,
     message: M,
     send: impl AsyncFnOnce(Request<M>) -> Result<Response<T>, Status>,
 ) -> anyhow::Result<T> {
@@ -84,12 +85,13 @@ async fn ask<M, T>(
 /// Repeats a request that can be repeated, while its errors are temporary.
 async fn insist<M: Clone, T>(
     client: &Client,
-    (action, waiting): (&str, &mut Waiting),
+    action: &str,
+    waiting: &mut Waiting,
     message: &M,
     send: impl AsyncFn(Request<M>) -> Result<Response<T>, Status>,
 ) -> anyhow::Result<T> {
     loop {
-        let answer = ask(client, (action, Purpose::Read), message.clone(), &send).await;
+        let answer = ask(client, action, Purpose::Read, message.clone(), &send).await;
         if let Some(response) = waiting.tolerate(answer).await? {
             return Ok(response);
         }

@@ -45,9 +45,7 @@ pub struct CheckArgs {
 /// Returns all apps, or the one with this name and with its manifests.
 pub async fn fetch(client: &Client, app: &str) -> anyhow::Result<Vec<App>> {
     let send = async |request| client.apps().list_apps(request).await;
-    Ok(ask(client, ("list the apps", Purpose::Read), ListAppsRequest { app: app.to_owned() }, send)
-        .await?
-        .apps)
+    Ok(ask(client, "list the apps", Purpose::Read, ListAppsRequest { app: app.to_owned() }, send).await?.apps)
 }
 
 pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
@@ -72,8 +70,7 @@ pub async fn releases(args: ReleasesArgs, output: &mut Output) -> anyhow::Result
     let client = Client::connect(&args.endpoint).await?;
     let send = async |request| client.apps().describe_app(request).await;
     let described =
-        ask(&client, ("list the releases", Purpose::Read), DescribeAppRequest { app: args.app }, send)
-            .await?;
+        ask(&client, "list the releases", Purpose::Read, DescribeAppRequest { app: args.app }, send).await?;
     let app = described.app.unwrap_or_default();
     match args.output.output {
         Format::Json => output.json(&as_json(&app))?,
@@ -88,8 +85,8 @@ pub async fn releases(args: ReleasesArgs, output: &mut Output) -> anyhow::Result
 }
 
 pub async fn check(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (client, machine) =
-        (Client::connect(&args.endpoint).await?, Machine::probe().await.map_err(anyhow::Error::msg)?);
+    let client = Client::connect(&args.endpoint).await?;
+    let machine = Machine::probe().await.map_err(anyhow::Error::msg)?;
     let mut checked = 0;
     let mut unfit = 0;
     for name in fetch(&client, "").await?.into_iter().map(|app| app.name) {

@@ -327,7 +327,7 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
         if args.transfers {
             return Box::pin(transfers::run(&args, &grid, output)).await.map(|()| Vec::new());
         }
-        run_all(&args, plans, (&grid, size), &mut runs, output).await
+        run_all(&args, plans, &grid, size, &mut runs, output).await
     };
     let measured = tokio::select! {
         measured = measure => measured,
@@ -388,14 +388,16 @@ async fn start_grid(
 async fn run_all(
     args: &BenchArgs,
     plans: Vec<Plan>,
-    (grid, size): (&Grid, Size),
+    grid: &Grid,
+    size: Size,
     runs: &mut Vec<Run>,
     output: &mut Output,
 ) -> anyhow::Result<Vec<String>> {
     let is_calibrated = args.calibrate || args.baseline.is_some();
     let calibration = if is_calibrated { Some(Calibration::start().await?) } else { None };
     let client = grid.connect().await?;
-    let (mut filled, mut all_worse) = (args.filled, Vec::new());
+    let mut filled = args.filled;
+    let mut all_worse = Vec::new();
     for plan in plans {
         if output.is_closed() {
             break;

@@ -59,7 +59,7 @@ pub async fn run(args: CompleteArgs, output: &mut Output) -> anyhow::Result<u8> 
     let result = value.or(args.reject.map(complete_request::Result::Rejection));
     let client = Client::connect(&args.endpoint).await?;
     let request = CompleteRequest { promise: args.promise, result };
-    send(&client, request, (actor(args.actor), args.reason), args.timeout)
+    send(&client, request, actor(args.actor), args.reason, args.timeout)
         .await
         .map_err(|status| CallFailure::of_read(&status))?;
     // 'afdg attach' needs these to wait for the handler.
@@ -71,7 +71,8 @@ pub async fn run(args: CompleteArgs, output: &mut Output) -> anyhow::Result<u8> 
 async fn send(
     client: &Client,
     request: CompleteRequest,
-    (actor, reason): (String, String),
+    actor: String,
+    reason: String,
     timeout: Duration,
 ) -> Result<(), Status> {
     let result = request.result.clone().map(|result| match result {

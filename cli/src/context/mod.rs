@@ -122,7 +122,8 @@ pub fn tell_current() {
 fn set(args: SetArgs, output: &mut Output) -> anyhow::Result<()> {
     let SetArgs { context: name, endpoint, tls, token_file } = args;
     // Links stay unresolved, because tools renew certificates and tokens by changing links.
-    let (tls, token_file) = (tls.map(absolute).transpose()?, token_file.map(absolute).transpose()?);
+    let tls = tls.map(absolute).transpose()?;
+    let token_file = token_file.map(absolute).transpose()?;
     let token = token_file.as_deref().map(target::read_token).transpose()?;
     transport_for(&endpoint, &IdentityArgs { tls: tls.clone(), token })?;
     Contexts::update(|contexts| {

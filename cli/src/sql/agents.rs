@@ -147,7 +147,8 @@ impl Agent {
 
 /// Entities such as `bidder/ann` and `bidder/bob` share one map, so that their number does not change the columns.
 fn fields_of(entities: Vec<(String, Vec<Bytes>)>, pool: &DescriptorPool, stored: &StoredTypes) -> Entries {
-    let (mut fields, mut maps) = (Entries::new(), BTreeMap::<String, Entries>::new());
+    let mut fields = Entries::new();
+    let mut maps = BTreeMap::<String, Entries>::new();
     for (name, items) in entities.into_iter().filter(|(_, items)| !items.is_empty()) {
         let datum = |item: Bytes| {
             let event = if name == EVENTS_ENTITY { event_in(&item, pool) } else { None };

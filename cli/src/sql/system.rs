@@ -38,7 +38,8 @@ pub const TABLES: [&str; 10] = [
 ];
 
 pub async fn read(grid: &Grid, name: &str, folder: &Path) -> anyhow::Result<Spool> {
-    let (client, mut spool) = (&grid.client, Spool::new(folder, &[], &Default::default())?);
+    let client = &grid.client;
+    let mut spool = Spool::new(folder, &[], &Default::default())?;
     let (message, rows) = match name {
         "dead_letters" => ("DeadLetter", encoded(dead_letters(grid, false).await?)),
         "groups" => ("Group", encoded(group::fetch(client, String::new()).await?.without_gaps()?)),
@@ -75,7 +76,8 @@ pub async fn read(grid: &Grid, name: &str, folder: &Path) -> anyhow::Result<Spoo
 
 /// Returns the tables that the caller may know.
 pub async fn all_tables(grid: &Grid) -> anyhow::Result<Vec<TableName>> {
-    let (types, topics) = (grid.types().await?, topic::fetch(&grid.client).await?);
+    let types = grid.types().await?;
+    let topics = topic::fetch(&grid.client).await?;
     let types = types.iter().map(|known| TableName::new(Schema::Agents, &known.name));
     let topics = topics.iter().map(|topic| TableName::new(Schema::Topics, &topic.name));
     Ok(types.chain(topics).chain(TABLES.map(|name| TableName::new(Schema::System, name))).collect())
@@ -113,9 +115,11 @@ fn push_messages(message: &str, rows: &[Vec<u8>], spool: &mut Spool) -> anyhow::
 /// `sample` has the columns that exist even without rows.
 fn push_json(rows: Vec<Value>, sample: &Value, mut spool: Spool) -> anyhow::Result<Spool> {
     let datum = |value: &Value| Datum::of_json(&value.to_string()).unwrap_or(Datum::Null);
-    let (names, typing, notes, mut tally): (_, _, _, Tally) = Default::default();
+    let names = Default::default();
+    let mut tally = Tally::default();
     tally.add(&datum(sample), &names);
-    let columns = Inference { names: &names, typing, notes }.columns(&tally, &Shape::Unknown, &[]);
+    let mut inference = Inference { names: &names, typing: Default::default(), notes: Default::default() };
+    let columns = inference.columns(&tally, &Shape::Unknown, &[]);
     spool.add_columns(Shape::Object(columns));
     for row in rows {
         if let Datum::Object(fields) = datum(&row) {

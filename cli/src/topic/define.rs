@@ -133,7 +133,8 @@ pub async fn update(args: UpdateArgs, output: &mut Output) -> anyhow::Result<()>
 
 /// Returns the limits and options to send. `ignores_retention` is `true` if the topic currently only compacts.
 fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Option<TopicOptions>) {
-    let (mut limits, mut given) = (TopicLimits::from(args.limits), args.options);
+    let mut limits = TopicLimits::from(args.limits);
+    let mut given = args.options;
     // The ignored limits were not shown, so they must not begin to apply.
     given.compact |= ignores_retention && (args.no_compact || options::sets_retention(limits));
     let mut options = given.into_wire(&mut limits);
@@ -147,8 +148,9 @@ fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Opti
 }
 
 pub async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (is_dry_run, (actor, reason), format) =
-        (args.change.dry_run, args.change.checked()?, args.output.output);
+    let is_dry_run = args.change.dry_run;
+    let (actor, reason) = args.change.checked()?;
+    let format = args.output.output;
     let client = Client::connect(&args.endpoint).await?;
     if is_dry_run {
         show::print_partitions(&client, &args.topic, format, output).await?;

@@ -125,7 +125,8 @@ fn table(topics: &[Topic]) -> Table {
 }
 
 pub fn as_json(topic: &Topic) -> Value {
-    let (limits, options) = (topic.limits.unwrap_or_default(), options::of(topic));
+    let limits = topic.limits.unwrap_or_default();
+    let options = options::of(topic);
     json!({
         "id": topic.id, "name": topic.name, "partitions": topic.partitions,
         "retain_ms": limits.retain_ms, "retain_bytes": limits.retain_bytes, "bytes_max": limits.bytes_max,

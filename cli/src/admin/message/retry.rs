@@ -37,7 +37,8 @@ pub struct RetryArgs {
 }
 
 pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (message_id, agent) = (id_field(&args.id)?, agent_field(args.agent.as_deref())?);
+    let message_id = id_field(&args.id)?;
+    let agent = agent_field(args.agent.as_deref())?;
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;

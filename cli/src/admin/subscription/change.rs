@@ -78,7 +78,8 @@ pub async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
         Start::Offset(offset) => To::Offset(offset),
         Start::Time(time_ms) => To::TimeMs(time_ms),
     });
-    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
+    let dry_run = change.dry_run;
+    let (actor, reason) = change.checked()?;
     let client = Client::connect(&endpoint).await?;
     let request =
         SeekSubscriptionRequest { r#type: agent_type.clone(), topic, partition, to, dry_run, actor, reason };

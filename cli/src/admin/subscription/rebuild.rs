@@ -84,7 +84,8 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
         endpoint,
         output: OutputArgs { output: format },
     } = args;
-    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
+    let dry_run = change.dry_run;
+    let (actor, reason) = change.checked()?;
     let client = Client::connect(&endpoint).await?;
     let mut rebuild =
         Rebuild { client, agent_type, actor, reason, republish, timeout: wait.timeout, generation: 0 };
@@ -93,7 +94,8 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     rebuild.warn_of_others(&plan).await?;
     rebuild.check_losses(&plan.topics, accept_lost_records).await?;
     Box::pin(check_order(&endpoint, &plan.topics, accept_reordering)).await?;
-    let (mut dropped, mut deleted) = (0, 0);
+    let mut dropped = 0;
+    let mut deleted = 0;
     if dry_run {
         tell("nothing was changed, because of --dry-run");
     } else {
@@ -116,7 +118,8 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
         }))?,
         Format::Table if dry_run => {}
         Format::Table => {
-            let (agents, letters) = (counted(deleted, "agent"), counted(dropped, "dead letter"));
+            let agents = counted(deleted, "agent");
+            let letters = counted(dropped, "dead letter");
             let state = if wait.no_wait { "being rebuilt; see 'afdg subscription list'" } else { "rebuilt" };
             output.prose(format_args!("deleted {agents} and {letters}\n{agent_type} is {state}"))?;
         }
@@ -166,8 +169,8 @@ async fn check_order(endpoint: &EndpointArgs, topics: &[String], is_accepted: bo
     if is_accepted {
         return Ok(());
     }
-    let (grid, mut lines) =
-        (Grid::new(Client::connect(endpoint).await?, Default::default(), false), Vec::new());
+    let grid = Grid::new(Client::connect(endpoint).await?, Default::default(), false);
+    let mut lines = Vec::new();
     for topic in topics {
         lines.extend(scattered_keys(&grid, topic).await?);
     }
@@ -279,7 +282,9 @@ impl Rebuild {
 
     /// Waits until no record of an earlier generation can take effect.
     async fn await_old_records(&self) -> anyhow::Result<()> {
-        let (mut waiting, mut was_settled, mut has_advised) = (Waiting::begin(self.timeout), false, false);
+        let mut waiting = Waiting::begin(self.timeout);
+        let mut was_settled = false;
+        let mut has_advised = false;
         loop {
             let Some(found) = waiting.tolerate(self.subscriptions().await).await? else { continue };
             let pending = pending_of(&found);
@@ -334,7 +339,8 @@ impl Rebuild {
     async fn delete_agents(&self) -> anyhow::Result<u64> {
         let mut selection = Selection::of_type(&self.client, &self.agent_type).await?;
         let total = selection.count(&self.client).await?;
-        let (command, mut waiting) = (bulk_command(total), Waiting::begin(self.timeout));
+        let command = bulk_command(total);
+        let mut waiting = Waiting::begin(self.timeout);
         let mut deleted = 0;
         while let Some(agents) = selection.next_batch(&self.client).await? {
             check_rebuilding(&self.subscriptions().await?)?;
@@ -362,7 +368,8 @@ impl Rebuild {
 
     /// Waits until the records that were published so far have had their turns. Publishers may never let the lag reach 0.
     async fn await_delivery(&self) -> anyhow::Result<()> {
-        let (mut waiting, mut ends) = (Waiting::begin(self.timeout), None);
+        let mut waiting = Waiting::begin(self.timeout);
+        let mut ends = None;
         // The lowest number of pending records since all were delivered, and its time.
         let mut lowest: Option<(u64, Instant)> = None;
         loop {
@@ -497,7 +504,8 @@ mod tests {
     fn the_subscribers_of_the_topics_that_a_type_publishes_to_are_named() {
         let listed = |hosted: &afdg_agent::AgentType| {
             let description = hosted.description();
-            let (name, descriptors) = (description.name.clone(), description.descriptors.clone());
+            let name = description.name.clone();
+            let descriptors = description.descriptors.clone();
             AgentType { name, descriptors, ..Default::default() }
         };
         let types: Vec<_> = afdg_example_retail::types().iter().map(listed).collect();

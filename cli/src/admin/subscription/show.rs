@@ -64,7 +64,8 @@ async fn find(
     name: &str,
     with_partitions: bool,
 ) -> anyhow::Result<Vec<Subscription>> {
-    let (r#type, topic) = (agent_type.to_owned(), name.to_owned());
+    let r#type = agent_type.to_owned();
+    let topic = name.to_owned();
     let found = fetch(client, ListSubscriptionsRequest { r#type, topic, with_partitions }).await?;
     if found.is_empty() {
         check_names(client, "", agent_type, "").await?;

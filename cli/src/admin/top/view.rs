@@ -171,7 +171,8 @@ mod tests {
             silent_regions: vec![7, 8],
             ..Default::default()
         };
-        let (nodes, failure) = (Some((1..=30).map(node).collect()), Some("refused".to_owned()));
+        let nodes = Some((1..=30).map(node).collect());
+        let failure = Some("refused".to_owned());
         let snapshot = Snapshot { at_ms: 0, activity, nodes, failure };
         let frame =
             |width, height| snapshot.frame(50, Terminal { width: Some(width), has_colour: false }, height);

@@ -71,8 +71,10 @@ pub struct DeployArgs {
 pub async fn run(args: DeployArgs, output: &mut Output) -> anyhow::Result<u8> {
     let DeployArgs { folder, key, dependencies, adopt, activation: args } = args;
     let (actor, reason) = args.change.clone().checked()?;
-    let (project, key) = (Project::read(&folder)?, key::read(&key)?);
-    let (app, client) = (project.settings.app.clone(), Client::connect(&args.endpoint).await?);
+    let project = Project::read(&folder)?;
+    let key = key::read(&key)?;
+    let app = project.settings.app.clone();
+    let client = Client::connect(&args.endpoint).await?;
     let files = source::select(&project, &key, dependencies.as_deref())?;
     let (source, content) = afdg_releases::pack(&files).map_err(Usage)?;
     let (types, platform) = tokio::try_join!(project.check(), platform(&client, &app, args.timeout))?;
@@ -109,23 +111,22 @@ pub async fn run(args: DeployArgs, output: &mut Output) -> anyhow::Result<u8> {
         (request.signature, request.manifest) = (key.sign(&manifest).into(), manifest.into());
         let send = async |request| client.apps().open_deployment(request).await;
         let opened =
-            insist(&client, (&format!("deploy {app}"), &mut Waiting::begin(args.timeout)), &request, send)
+            insist(&client, &format!("deploy {app}"), &mut Waiting::begin(args.timeout), &request, send)
                 .await?;
         // Otherwise, the grid has lost the kept layer, or its release has just been retired.
         if opened.missing_layers.iter().all(|digest| layers.contains_key(&digest[..])) {
             break opened;
         }
     };
-    upload(&client, (&app, &opened), &layers, args.timeout).await?;
-    activation::finish(&client, (&app, &opened), &args, output).await
+    upload(&client, &app, &opened, &layers, args.timeout).await?;
+    activation::finish(&client, &app, &opened, &args, output).await
 }
 
 async fn platform(client: &Client, app: &str, timeout: Duration) -> anyhow::Result<Platform> {
-    let (request, send) = (GetPlatformRequest { app: app.to_owned() }, async |request| {
-        client.apps().get_platform(request).await
-    });
+    let request = GetPlatformRequest { app: app.to_owned() };
+    let send = async |request| client.apps().get_platform(request).await;
     let found =
-        insist(client, (&format!("deploy {app}"), &mut Waiting::begin(timeout)), &request, send).await?;
+        insist(client, &format!("deploy {app}"), &mut Waiting::begin(timeout), &request, send).await?;
     let afdg_proto::pb::admin::Platform { system, processor, libc, libc_version, python, node } =
         found.platform.unwrap_or_default();
     Ok(Platform { system, processor, libc, libc_version, python, node })
@@ -159,7 +160,8 @@ async fn kept_dependencies(
 
 async fn upload(
     client: &Client,
-    (app, opened): (&str, &OpenDeploymentResponse),
+    app: &str,
+    opened: &OpenDeploymentResponse,
     layers: &BTreeMap<Vec<u8>, Bytes>,
     timeout: Duration,
 ) -> anyhow::Result<()> {
@@ -174,14 +176,15 @@ async fn upload(
         })
     });
     let pieces: Vec<_> = pieces.collect();
-    let (total, mut done) = (pieces.iter().map(|piece| piece.data.len() as u64).sum::<u64>(), 0);
+    let total = pieces.iter().map(|piece| piece.data.len() as u64).sum::<u64>();
+    let mut done = 0;
     let send = async |request| client.apps().upload_piece(request).await;
     let put = async |piece: UploadPieceRequest| {
-        insist(client, ("upload the code", &mut Waiting::begin(timeout)), &piece, send).await?;
+        insist(client, "upload the code", &mut Waiting::begin(timeout), &piece, send).await?;
         anyhow::Ok(piece.data.len() as u64)
     };
-    let (mut uploads, mut waiting) =
-        (stream::iter(pieces).map(put).buffered(PIECES_IN_FLIGHT), Waiting::begin(timeout));
+    let mut uploads = stream::iter(pieces).map(put).buffered(PIECES_IN_FLIGHT);
+    let mut waiting = Waiting::begin(timeout);
     while let Some(size) = uploads.next().await {
         done += size?;
         waiting.show(&format!("uploaded {} of {}", bytes(done), bytes(total)));
