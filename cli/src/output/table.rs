@@ -1,5 +1,8 @@
 //! Aligned columns that fit the terminal.
 //!
+//! `comfy-table` is not used, because it splits words. At 80 columns, it breaks message ids and the names of agents, so
+//! they can't be copied. If their columns are fixed, it narrows the last column to a few letters.
+//!
 //! In a pipe, each row is one line. On a terminal, a table takes the first of these forms that fits:
 //!
 //! 1. columns, without as many optional ones as necessary;

@@ -1,4 +1,7 @@
 //! Escaping and wrapping of text.
+//!
+//! `textwrap` is not used. It breaks a quoted command that would fit into a line, and it measures single characters, so
+//! its width of a composed emoji differs from that in a table.
 
 use std::{borrow::Cow, io};
 use unicode_width::UnicodeWidthStr;
