@@ -2,12 +2,13 @@
 
 use super::{
     check_names,
-    gaps::{Gaps, response_of_new_service},
+    gaps::Gaps,
+    listing::{Found, Listing},
     waiting::{NoWaitArgs, Waiting},
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_change, response_of_read},
     failure::tell_prose,
     output::{Output, Table, Tone, counted},
 };
@@ -96,10 +97,9 @@ pub async fn run(args: IndexArgs, output: &mut Output) -> anyhow::Result<u8> {
             let client = Client::connect(&endpoint).await?;
             check_names(&client, "", &agent_type, "").await?;
             let indexes = fetch(&client, &agent_type).await?;
-            print_list(&indexes, format, output)?;
             let mut gaps = Gaps::default();
-            indexes.iter().for_each(|index| gaps.add(&index.silent_regions, &[]));
-            return gaps.check();
+            indexes.iter().for_each(|index| gaps.add(&index.silent_regions));
+            return Listing::lines(&table, &as_json).print(Found { gaps, ..indexes.into() }, format, output);
         }
         IndexCommand::Drop(target) => drop_index(target, output).await?,
     }
@@ -109,7 +109,7 @@ pub async fn run(args: IndexArgs, output: &mut Output) -> anyhow::Result<u8> {
 /// Returns the indexes of a type, or all if `agent_type` is empty.
 pub async fn fetch(client: &Client, agent_type: &str) -> anyhow::Result<Vec<Index>> {
     let listed = client.indexes().list_indexes(ListIndexesRequest { r#type: agent_type.to_owned() }).await;
-    Ok(response_of_new_service(listed, Purpose::Read, client, "list indexes")?.indexes)
+    Ok(response_of_read(listed, client, "list indexes")?.indexes)
 }
 
 async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -119,7 +119,7 @@ async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow
     check_names(&client, "", &agent_type, "").await?;
     let request = CreateIndexRequest { r#type: agent_type.clone(), path, actor, reason };
     let created = client.indexes().create_index(request).await;
-    let path = response_of_new_service(created, Purpose::Change, &client, "create the index")?.path;
+    let path = response_of_change(created, &client, "create the index")?.path;
     let index = await_build(&client, &agent_type, &path, wait).await.context("the index was created")?;
     match format {
         Format::Json => output.json(&as_json(&index))?,
@@ -136,11 +136,13 @@ async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow
 
 /// Returns the first pages of a search for agents with a value at `path`. Returns none if the search fails.
 async fn sample(client: &Client, agent_type: &str, path: &str) -> Vec<SearchAgentsResponse> {
-    let (r#type, conditions) = (agent_type.to_owned(), vec![format!("{path} != null")]);
+    let r#type = agent_type.to_owned();
+    let conditions = vec![format!("{path} != null")];
     let mut search =
         Pages::new(SearchAgentsRequest { r#type, conditions, page_size: 1, ..Default::default() });
     let fetch = async |request| client.agents().search_agents(request).await.map(Response::into_inner);
-    let (mut pages, mut checked) = (Vec::new(), 0);
+    let mut pages = Vec::new();
+    let mut checked = 0;
     while pages.len() < SAMPLE_PAGES_MAX && checked < SAMPLE_AGENTS_TARGET {
         let Ok(page) = search.next(fetch).await else { return Vec::new() };
         let Some(page) = page else { break };
@@ -180,7 +182,7 @@ async fn await_build(
             return Ok(index);
         }
         let mut state = vec![format!("built in {} of {} regions", index.regions_built, index.regions)];
-        state.extend(Gaps { silent: index.silent_regions, outdated: Vec::new() }.describe());
+        state.extend(Gaps { silent: index.silent_regions }.describe());
         waiting.pause(&state.join("; ")).await?;
     }
 }
@@ -192,7 +194,7 @@ async fn drop_index(target: Target, output: &mut Output) -> anyhow::Result<()> {
     check_names(&client, "", &agent_type, "").await?;
     let request = DropIndexRequest { r#type: agent_type.clone(), path: path.clone(), actor, reason };
     let dropped = client.indexes().drop_index(request).await;
-    response_of_new_service(dropped, Purpose::Change, &client, "drop the index")?;
+    response_of_change(dropped, &client, "drop the index")?;
     match format {
         Format::Json => output.json(&json!({"type": agent_type, "path": path, "state": "dropped"}))?,
         Format::Table => output.prose(format_args!("the index of {agent_type} on {path} is dropped"))?,
@@ -200,34 +202,28 @@ async fn drop_index(target: Target, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_list(indexes: &[Index], format: Format, output: &mut Output) -> std::io::Result<()> {
-    if format == Format::Json {
-        return indexes.iter().try_for_each(|index| output.json_line(&as_json(index)));
-    }
-    if indexes.is_empty() {
-        return output.line("none found");
-    }
-    let mut table = Table::new(&["TYPE", "PATH", "STATE", "#REGIONS", "DECLARED"]);
-    for index in indexes {
-        let regions = format!("{}/{}", index.regions_built, index.regions);
-        let declared = if index.is_declared { "yes" } else { "no" };
-        table.row([index.r#type.as_str(), index.path.as_str(), state_of(index), regions.as_str(), declared]);
-        table.tint("STATE", if is_built(index) { Tone::Good } else { Tone::Warning });
-    }
-    output.table(&table)
+fn table(indexes: &[Index]) -> Table {
+    Table::of(indexes)
+        .column("TYPE", |index| &index.r#type)
+        .column("PATH", |index| &index.path)
+        .column("STATE", state_of)
+        .tinted(|index| if is_built(index) { Tone::Good } else { Tone::Warning })
+        .column("#REGIONS", |index| format!("{}/{}", index.regions_built, index.regions))
+        .column("DECLARED", |index| if index.is_declared { "yes" } else { "no" })
+        .build()
 }
 
 fn is_built(index: &Index) -> bool {
-    state_of(index) == "ready"
+    index.silent_regions.is_empty() && index.regions_built >= index.regions.max(1)
 }
 
 fn state_of(index: &Index) -> &'static str {
-    if !index.silent_regions.is_empty() {
-        "unknown"
-    } else if index.regions_built < index.regions.max(1) {
+    if is_built(index) {
+        "ready"
+    } else if index.silent_regions.is_empty() {
         "building"
     } else {
-        "ready"
+        "unknown"
     }
 }
 

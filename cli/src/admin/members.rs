@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, duration},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     environment,
     failure::{tell_prose, usage},
     output::{Output, Table},
@@ -195,11 +195,10 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     let warning = zones::of_drain(&known, &topology::regions(&client).await?, &nodes);
     let request = DrainNodesRequest { nodes: nodes.clone(), undrain: false, dry_run, actor, reason };
     let done = client.cluster().drain_nodes(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let planned = response_of(done, &client, format_args!("drain {}", names(&drained)))?.moves;
+    let planned = response_of_change(done, &client, format_args!("drain {}", names(&drained)))?.moves;
     warn(warning);
     if dry_run {
-        print_moves(&planned, &known, output)?;
+        output.table(&moves_table(&planned, &known))?;
         if topology::status(&client).await?.regions_per_node > 0 {
             output.prose("The catalog may also merge regions, since fewer nodes need fewer of them.")?;
         }
@@ -214,7 +213,8 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
         return Ok(output.prose("see 'afdg node list' for the progress")?);
     }
     let look = || async {
-        let (known, mut left) = (topology::nodes(&client).await?, Vec::new());
+        let known = topology::nodes(&client).await?;
+        let mut left = Vec::new();
         for node in known.iter().filter(|node| nodes.contains(&node.id)) {
             if !node.is_drained && node.replicas > 0 {
                 let why = format!("the drain of {} was ended; see 'afdg audit list'", node.name);
@@ -240,7 +240,8 @@ async fn obstacle_to_drain(
     nodes: &[Node],
     drained: &[u64],
 ) -> anyhow::Result<Option<String>> {
-    let (regions, troubles) = (topology::regions(client).await?, topology::status(client).await?.troubles);
+    let regions = topology::regions(client).await?;
+    let troubles = topology::status(client).await?.trouble_details;
     let mut staying =
         regions.iter().filter(|region| region.replicas.iter().any(|node| drained.contains(node)));
     Ok(staying.find_map(|Region { id, replicas, leader, r#move, .. }| {
@@ -251,7 +252,10 @@ async fn obstacle_to_drain(
             Some(planned) => Some(format!("the move of region {id} waits: {}", planned.obstacle)),
             None if *leader == 0 => Some(format!("region {id} has no leader")),
             None if !nodes.iter().any(may_receive) => Some(format!("no live node can take region {id}")),
-            None => troubles.iter().find(|trouble| trouble.starts_with(&format!("region {id} "))).cloned(),
+            None => troubles
+                .iter()
+                .find(|trouble| trouble.blocked_region == *id)
+                .map(|trouble| trouble.text.clone()),
         }
     }))
 }
@@ -262,14 +266,12 @@ fn warn(warning: Option<String>) {
     }
 }
 
-fn print_moves(moves: &[PlannedMove], nodes: &[Node], output: &mut Output) -> anyhow::Result<()> {
-    let name = |id| label(nodes, id);
-    let mut table = Table::new(&["#REGION", "FROM", "TO"]);
-    for planned in moves {
-        table.row([planned.region.to_string(), name(planned.from_node), name(planned.to_node)]);
-    }
-    output.table(&table)?;
-    Ok(())
+fn moves_table(moves: &[PlannedMove], nodes: &[Node]) -> Table {
+    Table::of(moves)
+        .column("#REGION", |planned| planned.region)
+        .column("FROM", |planned| label(nodes, planned.from_node))
+        .column("TO", |planned| label(nodes, planned.to_node))
+        .build()
 }
 
 pub async fn undrain(args: UndrainArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -282,8 +284,7 @@ pub async fn undrain(args: UndrainArgs, output: &mut Output) -> anyhow::Result<(
     let ids = nodes.iter().map(|node| node.id).collect();
     let request = DrainNodesRequest { nodes: ids, undrain: true, dry_run, actor, reason };
     let done = client.cluster().drain_nodes(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    response_of(done, &client, format_args!("end the drain of {}", names(&nodes)))?;
+    response_of_change(done, &client, format_args!("end the drain of {}", names(&nodes)))?;
     let verb = if dry_run { "can take" } else { "takes" };
     Ok(output.prose(format_args!("{} {verb} replicas again", names(&nodes)))?)
 }
@@ -296,8 +297,7 @@ pub async fn forget(args: ForgetArgs, output: &mut Output) -> anyhow::Result<()>
     let node = find(&known, &args.node)?;
     let request = ForgetNodeRequest { node: node.id, dry_run, actor, reason };
     let done = client.cluster().forget_node(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let forgotten = response_of(done, &client, format_args!("forget {}", node.name))?.nodes;
+    let forgotten = response_of_change(done, &client, format_args!("forget {}", node.name))?.nodes;
     let verb = if dry_run { "would forget" } else { "forgot" };
     Ok(output.prose(format_args!(
         "{verb} {}. To join again, it needs an empty data folder",
@@ -310,7 +310,8 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
     let known = topology::nodes(&client).await?;
-    let (from, to) = (find(&known, &args.from)?, find(&known, &args.to)?);
+    let from = find(&known, &args.from)?;
+    let to = find(&known, &args.to)?;
     let what = format!("the replica of region {} from {} to {}", args.region, from.name, to.name);
     let regions = topology::regions(&client).await?;
     let moved = regions.iter().find(|region| region.id == args.region);
@@ -324,8 +325,7 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
         reason,
     };
     let done = client.cluster().move_replica(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    response_of(done, &client, format_args!("move {what}"))?;
+    response_of_change(done, &client, format_args!("move {what}"))?;
     warn(warning);
     if dry_run {
         return Ok(output.prose(format_args!("{what} can be moved"))?);

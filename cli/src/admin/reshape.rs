@@ -5,13 +5,12 @@
 use super::{members::WaitArgs, shifts, topology};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client, response_of},
+    client::{Client, response_of_change},
     failure::{tell_prose, usage},
     output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{ListRegionsResponse, MergeRegionsRequest, Shift, SplitRegionRequest};
-use afdg_types::Feature;
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;
@@ -64,12 +63,12 @@ struct Change {
 }
 
 pub async fn split(SplitArgs { region, options }: SplitArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (dry_run, (actor, reason)) = (options.change.dry_run, options.change.checked()?);
+    let dry_run = options.change.dry_run;
+    let (actor, reason) = options.change.checked()?;
     let client = Client::connect(&options.endpoint).await?;
     let regions_per_node = check(&client, [region]).await?;
     let done = client.cluster().split_region(SplitRegionRequest { region, dry_run, actor, reason }).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let done = response_of(done, &client, format_args!("split region {region}"))?;
+    let done = response_of_change(done, &client, format_args!("split region {region}"))?;
     let change =
         Change { region, new_region: Some(done.new_region), shifts: done.shifts, dry_run, regions_per_node };
     change.report(&client, &options.wait, options.output.output, output).await
@@ -77,7 +76,8 @@ pub async fn split(SplitArgs { region, options }: SplitArgs, output: &mut Output
 
 pub async fn merge(args: MergeArgs, output: &mut Output) -> anyhow::Result<()> {
     let MergeArgs { region, into, options } = args;
-    let (dry_run, (actor, reason)) = (options.change.dry_run, options.change.checked()?);
+    let dry_run = options.change.dry_run;
+    let (actor, reason) = options.change.checked()?;
     if into == Some(region) {
         return usage(format!("region {region} can't be merged into itself"));
     }
@@ -85,23 +85,14 @@ pub async fn merge(args: MergeArgs, output: &mut Output) -> anyhow::Result<()> {
     let regions_per_node = check(&client, into.into_iter().chain([region])).await?;
     let request = MergeRegionsRequest { region, into: into.unwrap_or(0), dry_run, actor, reason };
     let done = client.cluster().merge_regions(request).await;
-    let done = done.map_err(|status| CallFailure::of_change(&status));
-    let shifts = response_of(done, &client, format_args!("merge region {region}"))?.shifts;
+    let shifts = response_of_change(done, &client, format_args!("merge region {region}"))?.shifts;
     let change = Change { region, new_region: None, shifts, dry_run, regions_per_node };
     change.report(&client, &options.wait, options.output.output, output).await
 }
 
-/// Checks that the regions exist and can be changed, and returns the setting `regions_per_node`. Servers of an earlier
-/// version could not explain their refusal.
+/// Checks that the regions exist, and returns the setting `regions_per_node`.
 async fn check(client: &Client, ids: impl IntoIterator<Item = u64>) -> anyhow::Result<u32> {
     let (status, regions) = tokio::try_join!(topology::status(client), topology::regions(client))?;
-    ensure!(
-        Feature::Shifts.is_in(status.format_version),
-        "splits and merges need format version {needed}, and the cluster has {}: update all servers, \
-         then run 'afdg cluster upgrade'",
-        status.format_version,
-        needed = Feature::Shifts.version()
-    );
     for id in ids {
         topology::find_region(&regions, id)?;
     }
@@ -136,7 +127,8 @@ impl Change {
                 self.kind()
             ));
         }
-        let (region, is) = (self.region, if dry_run { "would be" } else { "is being" });
+        let region = self.region;
+        let is = if dry_run { "would be" } else { "is being" };
         match self.new_region {
             Some(new) => output.prose(format_args!("region {region} {is} split; the new region is {new}"))?,
             None => output.prose(format_args!("region {region} {is} merged and removed"))?,
@@ -158,12 +150,12 @@ impl Change {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["#FROM", "#TO", "#SLOTS", "RANGES"]);
-        for Shift { from_region, to_region, slots, .. } in &self.shifts {
-            let count = grouped(shifts::count(slots));
-            table.row([from_region.to_string(), to_region.to_string(), count, shifts::ranges(slots)]);
-        }
-        table
+        Table::of(&self.shifts)
+            .column("#FROM", |shift| shift.from_region)
+            .column("#TO", |shift| shift.to_region)
+            .column("#SLOTS", |shift| grouped(shifts::count(&shift.slots)))
+            .column("RANGES", |shift| shifts::ranges(&shift.slots))
+            .build()
     }
 
     /// Waits for the end, and calls `tell` whenever the progress changes. Failed requests are repeated, because a change
@@ -174,7 +166,8 @@ impl Change {
         within: Duration,
         mut tell: impl FnMut(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let (give_up, mut last) = (Instant::now() + within, String::new());
+        let give_up = Instant::now() + within;
+        let mut last = String::new();
         loop {
             let now = match topology::regions_with_changes(client).await {
                 Ok(listed) => match self.progress(&listed)? {

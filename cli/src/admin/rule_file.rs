@@ -57,7 +57,8 @@ struct Entry {
 }
 
 pub async fn run(args: ApplyArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
+    let dry_run = args.change.dry_run;
+    let (actor, reason) = args.change.checked()?;
     let mut wanted = read(&args.file)?;
     let client = Client::connect(&args.endpoint).await?;
     let listed = rule::list(&client).await?;
@@ -88,7 +89,7 @@ pub async fn run(args: ApplyArgs, output: &mut Output) -> anyhow::Result<()> {
     for (verb, changes) in verbs.into_iter().zip([&added, &removed]) {
         for (text, change) in changes {
             if !dry_run {
-                rule::send(&client, change.clone(), (actor.clone(), reason.clone())).await?;
+                rule::send(&client, change.clone(), actor.clone(), reason.clone()).await?;
             }
             if args.output.output == Format::Table {
                 output.line(format_args!("{verb}: {text}"))?;

@@ -10,7 +10,10 @@ use crate::{
 };
 use afdg_client::internal::Pages;
 use afdg_proto::{
-    pb::admin::{AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest, Node},
+    pb::admin::{
+        AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest, Node, Trouble,
+        trouble::Kind as TroubleKind,
+    },
     status::to_call_error,
 };
 use afdg_runtime::process;
@@ -46,11 +49,9 @@ pub struct StatusArgs {
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A running node has normally sent a heartbeat after this time.
 const HEARTBEAT_AWAITED: Duration = Duration::from_millis(750);
-/// The beginning of the catalog's descriptions of broken handlers.
-const BROKEN_HANDLER: &str = "the handler of ";
 
 pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (status, wrong, waiting) =
+    let Findings { status, wrong, waiting } =
         if args.wait { look_until_healthy(&args).await } else { look(&args).await }?;
     let openness = rule::openness(&Client::connect(&args.endpoint).await?, status.format_version).await;
     match args.output.output {
@@ -60,18 +61,23 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if wrong.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
 }
 
-/// The status, the descriptions of all problems, and what waits for an operator.
-type Findings = (GetStatusResponse, Vec<String>, Waiting);
+struct Findings {
+    status: GetStatusResponse,
+    /// The descriptions of all problems.
+    wrong: Vec<String>,
+    waiting: Waiting,
+}
 
 /// Returns the first findings without a problem, or the last ones before the timeout.
 async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
     let mut last = Err(anyhow::anyhow!("the grid has not answered in time"));
     let looking = async {
-        let (began, mut told) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut told = String::new();
         loop {
             last = Box::pin(look_since(args, began)).await;
             let problem = match &last {
-                Ok((_, wrong, _)) => wrong.first().cloned(),
+                Ok(findings) => findings.wrong.first().cloned(),
                 Err(error) => (exit_code(error) != process::EXIT_USAGE).then(|| format!("{error:#}")),
             };
             let Some(problem) = problem else { return };
@@ -91,7 +97,7 @@ async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
 /// Like [`look`], but only heartbeats after `began` count. The catalog lists a node that has just stopped as live until
 /// its lease ends.
 async fn look_since(args: &StatusArgs, began: Instant) -> anyhow::Result<Findings> {
-    let (status, mut wrong, waiting) = look(args).await?;
+    let Findings { status, mut wrong, waiting } = look(args).await?;
     if wrong.is_empty() {
         let client = Client::connect(&args.endpoint).await?;
         tokio::time::sleep(HEARTBEAT_AWAITED.saturating_sub(began.elapsed())).await;
@@ -104,7 +110,7 @@ async fn look_since(args: &StatusArgs, began: Instant) -> anyhow::Result<Finding
             nodes.iter().filter(is_silent).map(|node| format!("{} has sent no heartbeat", node.name)),
         );
     }
-    Ok((status, wrong, waiting))
+    Ok(Findings { status, wrong, waiting })
 }
 
 async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {
@@ -123,14 +129,15 @@ async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {
     {
         wrong.push(format!("a region is not ready: {error}"));
     }
-    let (dead_letters, stuck_turns) = (dead_letters.ok(), stuck_turns.ok());
+    let dead_letters = dead_letters.ok();
+    let stuck_turns = stuck_turns.ok();
     if args.ignore_handlers {
-        wrong.retain(|problem| !problem.starts_with(BROKEN_HANDLER));
+        wrong.retain(|text| kind_of(&status, text) != TroubleKind::BrokenHandler);
     } else {
         wrong.extend(stuck_turns.and_then(trouble_of_stuck));
         wrong.extend(stopped);
     }
-    Ok((status, wrong, Waiting { dead_letters, stuck_turns }))
+    Ok(Findings { status, wrong, waiting: Waiting { dead_letters, stuck_turns } })
 }
 
 /// Numbers of dead letters and stuck turns, which wait for an operator. `None` if unknown.
@@ -219,6 +226,16 @@ pub fn troubles(status: &GetStatusResponse) -> Vec<String> {
     wrong
 }
 
+/// Returns the kind of one of the status's `troubles`, if the servers have reported it.
+pub fn kind_of(status: &GetStatusResponse, trouble: &str) -> TroubleKind {
+    status
+        .trouble_details
+        .iter()
+        .find(|details| details.text == trouble)
+        .map(Trouble::kind)
+        .unwrap_or_default()
+}
+
 pub fn troubles_of_regions(status: &GetStatusResponse) -> Vec<String> {
     let mut wrong = Vec::new();
     if status.nodes_known == 0 {
@@ -252,7 +269,8 @@ fn print(
         if wrong.is_empty() { "no problems" } else { "impaired; 'afdg doctor' gives advice" },
     );
     fields.tint_field(if wrong.is_empty() { Tone::Good } else { Tone::Bad });
-    let (used, available) = (status.format_version, status.format_version_available);
+    let used = status.format_version;
+    let available = status.format_version_available;
     if used < available {
         fields.field("format version", format!("{used}; 'afdg cluster upgrade' raises it to {available}"));
     }
@@ -302,8 +320,7 @@ fn print(
         fields.field("lagging", lag(server));
     }
     output.table(&fields)?;
-    output.line("")?;
-    output.table(&catalog::table(&status.catalog))?;
+    output.section(&catalog::table(&status.catalog))?;
     Ok(())
 }
 
@@ -380,6 +397,15 @@ mod tests {
             replicas_wanted: 3,
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn a_trouble_has_the_kind_that_the_servers_report_whatever_its_words() {
+        let broken =
+            Trouble { text: "a".to_owned(), kind: TroubleKind::BrokenHandler.into(), blocked_region: 0 };
+        let status = GetStatusResponse { trouble_details: vec![broken], ..well() };
+        assert_eq!(kind_of(&status, "a"), TroubleKind::BrokenHandler);
+        assert_eq!(kind_of(&status, "the handler of a.B/C has failed once"), TroubleKind::Unspecified);
     }
 
     #[test]

@@ -10,8 +10,9 @@ mod show;
 pub use show::fetch;
 
 use crate::{
-    admin::{gaps::response_of_new_service, waiting::Waiting},
-    client::{Client, Purpose},
+    admin::waiting::Waiting,
+    arguments::ListArgs,
+    client::{Client, Purpose, response_of},
     output::Output,
 };
 use clap::{Args, Subcommand};
@@ -34,7 +35,8 @@ enum AppCommand {
     /// Create the key that signs an app's releases
     Key(key::KeyArgs),
     /// List the apps with their current releases
-    List(show::ListArgs),
+    #[command(after_help = "With -o json, prints one JSON object per line.")]
+    List(ListArgs),
     /// Show an app's releases, and their states on the nodes
     Releases(show::ReleasesArgs),
     /// Show what an app's code has logged and printed
@@ -70,24 +72,26 @@ fn app_name(text: &str) -> Result<String, String> {
 /// Makes one attempt of a request.
 async fn ask<M, T>(
     client: &Client,
-    (action, purpose): (&str, Purpose),
+    action: &str,
+    purpose: Purpose,
     message: M,
     send: impl AsyncFnOnce(Request<M>) -> Result<Response<T>, Status>,
 ) -> anyhow::Result<T> {
     let mut request = Request::new(message);
     request.set_timeout(REQUEST_TIMEOUT);
-    response_of_new_service(send(request).await, purpose, client, action)
+    response_of(send(request).await, purpose, client, action)
 }
 
 /// Repeats a request that can be repeated, while its errors are temporary.
 async fn insist<M: Clone, T>(
     client: &Client,
-    (action, waiting): (&str, &mut Waiting),
+    action: &str,
+    waiting: &mut Waiting,
     message: &M,
     send: impl AsyncFn(Request<M>) -> Result<Response<T>, Status>,
 ) -> anyhow::Result<T> {
     loop {
-        let answer = ask(client, (action, Purpose::Read), message.clone(), &send).await;
+        let answer = ask(client, action, Purpose::Read, message.clone(), &send).await;
         if let Some(response) = waiting.tolerate(answer).await? {
             return Ok(response);
         }

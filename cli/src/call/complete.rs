@@ -2,7 +2,6 @@
 
 use super::input;
 use crate::{
-    admin::gaps::is_unknown_type,
     arguments::{EndpointArgs, OutputArgs, actor, duration},
     client::{CallFailure, Client},
     environment,
@@ -60,7 +59,7 @@ pub async fn run(args: CompleteArgs, output: &mut Output) -> anyhow::Result<u8> 
     let result = value.or(args.reject.map(complete_request::Result::Rejection));
     let client = Client::connect(&args.endpoint).await?;
     let request = CompleteRequest { promise: args.promise, result };
-    send(&client, request, (actor(args.actor), args.reason), args.timeout)
+    send(&client, request, actor(args.actor), args.reason, args.timeout)
         .await
         .map_err(|status| CallFailure::of_read(&status))?;
     // 'afdg attach' needs these to wait for the handler.
@@ -72,7 +71,8 @@ pub async fn run(args: CompleteArgs, output: &mut Output) -> anyhow::Result<u8> 
 async fn send(
     client: &Client,
     request: CompleteRequest,
-    (actor, reason): (String, String),
+    actor: String,
+    reason: String,
     timeout: Duration,
 ) -> Result<(), Status> {
     let result = request.result.clone().map(|result| match result {
@@ -83,9 +83,7 @@ async fn send(
     let mut audited = Request::new(CompletePromiseRequest { promise, result, actor, reason });
     audited.set_timeout(timeout);
     let Err(status) = client.messages().complete_promise(audited).await else { return Ok(()) };
-    // The earliest extensions take the service for an agent type.
-    let is_unknown = status.code() == Code::Unimplemented || is_unknown_type(&status);
-    if !is_unknown && ![Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
+    if ![Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
         return Err(status);
     }
     let mut request = Request::new(request);

@@ -2,9 +2,8 @@
 
 use super::{agent_field, commands::shell_word, fetch, id_field, list, summary::state_name};
 use crate::{
-    admin::gaps::response_of_new_service,
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{Client, Purpose},
+    client::{Client, response_of_change},
     failure::{tell, usage},
     output::Output,
 };
@@ -38,7 +37,8 @@ pub struct RetryArgs {
 }
 
 pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (message_id, agent) = (id_field(&args.id)?, agent_field(args.agent.as_deref())?);
+    let message_id = id_field(&args.id)?;
+    let agent = agent_field(args.agent.as_deref())?;
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
@@ -53,13 +53,13 @@ pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
         return usage(format!("its action '{action}' follows its own retry policy; nothing was done"));
     }
     if dry_run {
-        list::print(&[message], args.output.output, output)?;
+        list::LISTING.print(vec![message], args.output.output, output)?;
         tell("1 would be retried");
         return Ok(process::EXIT_OK);
     }
     let request = RetryMessageRequest { agent: message.agent, message_id, actor, reason };
     let done = client.messages().retry_message(request).await;
-    response_of_new_service(done, Purpose::Change, &client, "retry the message")?;
+    response_of_change(done, &client, "retry the message")?;
     match args.output.output {
         Format::Json => output.json(&json!({"retried": 1}))?,
         Format::Table => output.line("1 retried")?,

@@ -9,13 +9,12 @@ use crate::{
         bulk_command,
         dead_letter::{self, Kind},
         deletion::Selection,
-        gaps::response_of_new_service,
         is_confirmed,
         waiting::{NoWaitArgs, Waiting},
     },
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::fetch_types,
-    client::{CallFailure, Client, Purpose, response_of},
+    client::{Client, Purpose, response_of, response_of_change, response_of_read},
     failure::{tell, tell_prose, usage},
     output::{Output, counted, grouped},
     sql::Grid,
@@ -85,16 +84,18 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
         endpoint,
         output: OutputArgs { output: format },
     } = args;
-    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
+    let dry_run = change.dry_run;
+    let (actor, reason) = change.checked()?;
     let client = Client::connect(&endpoint).await?;
     let mut rebuild =
         Rebuild { client, agent_type, actor, reason, republish, timeout: wait.timeout, generation: 0 };
     let mut plan = rebuild.request(true).await?;
-    tell_prose(warning(&rebuild.agent_type, &plan, republish));
+    tell_prose(warning(&rebuild.agent_type, &plan));
     rebuild.warn_of_others(&plan).await?;
     rebuild.check_losses(&plan.topics, accept_lost_records).await?;
     Box::pin(check_order(&endpoint, &plan.topics, accept_reordering)).await?;
-    let (mut dropped, mut deleted) = (0, 0);
+    let mut dropped = 0;
+    let mut deleted = 0;
     if dry_run {
         tell("nothing was changed, because of --dry-run");
     } else {
@@ -117,7 +118,8 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
         }))?,
         Format::Table if dry_run => {}
         Format::Table => {
-            let (agents, letters) = (counted(deleted, "agent"), counted(dropped, "dead letter"));
+            let agents = counted(deleted, "agent");
+            let letters = counted(dropped, "dead letter");
             let state = if wait.no_wait { "being rebuilt; see 'afdg subscription list'" } else { "rebuilt" };
             output.prose(format_args!("deleted {agents} and {letters}\n{agent_type} is {state}"))?;
         }
@@ -125,17 +127,12 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse, republish: bool) -> String {
-    let repeats = match (plan.is_quiet, republish) {
-        (true, _) => {
-            "For records that were delivered before, the handlers publish nothing, and send only to agents of the type. \
-             They repeat their calls, actions and timers."
-        }
-        (false, true) => "The handlers repeat their sends, calls, publications and actions.",
-        (false, false) => {
-            "The handlers repeat their sends, calls, publications and actions. After 'afdg cluster upgrade', they would not \
-             send or publish again."
-        }
+fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse) -> String {
+    let repeats = if plan.is_quiet {
+        "For records that were delivered before, the handlers publish nothing, and send only to agents of the type. \
+         They repeat their calls, actions and timers."
+    } else {
+        "The handlers repeat their sends, calls, publications and actions."
     };
     format!(
         "A rebuild deletes ALL data of {agent_type}, also data that no record has written, with the agents' schedules \
@@ -172,8 +169,8 @@ async fn check_order(endpoint: &EndpointArgs, topics: &[String], is_accepted: bo
     if is_accepted {
         return Ok(());
     }
-    let (grid, mut lines) =
-        (Grid::new(Client::connect(endpoint).await?, Default::default(), false), Vec::new());
+    let grid = Grid::new(Client::connect(endpoint).await?, Default::default(), false);
+    let mut lines = Vec::new();
     for topic in topics {
         lines.extend(scattered_keys(&grid, topic).await?);
     }
@@ -236,7 +233,7 @@ impl Rebuild {
         for topic in topics {
             let request = DescribeTopicRequest { name: topic.clone() };
             let found = self.client.topics_admin().describe_topic(request).await;
-            let found = response_of_new_service(found, Purpose::Read, &self.client, "look up the topic")?;
+            let found = response_of_read(found, &self.client, "look up the topic")?;
             lines.extend(losses(topic, &found.partitions)?);
         }
         if lines.is_empty() {
@@ -261,7 +258,7 @@ impl Rebuild {
         };
         let purpose = if dry_run { Purpose::Read } else { Purpose::Change };
         let done = self.client.subscriptions().rebuild_subscriptions(request).await;
-        response_of_new_service(done, purpose, &self.client, "rebuild the type")
+        response_of(done, purpose, &self.client, "rebuild the type")
     }
 
     /// Returns the numbers of dropped dead letters and of deleted agents.
@@ -285,7 +282,9 @@ impl Rebuild {
 
     /// Waits until no record of an earlier generation can take effect.
     async fn await_old_records(&self) -> anyhow::Result<()> {
-        let (mut waiting, mut was_settled, mut has_advised) = (Waiting::begin(self.timeout), false, false);
+        let mut waiting = Waiting::begin(self.timeout);
+        let mut was_settled = false;
+        let mut has_advised = false;
         loop {
             let Some(found) = waiting.tolerate(self.subscriptions().await).await? else { continue };
             let pending = pending_of(&found);
@@ -315,14 +314,11 @@ impl Rebuild {
 
     /// Returns the names of the dead letters whose messages the rebuild sends again.
     async fn repeated_letters(&self, topics: &[String]) -> anyhow::Result<Vec<String>> {
-        let (filter, mut names) = (self.own_letters(), Vec::new());
-        let listed = dead_letter::each_page(&self.client, Kind::DeadLetter, &filter, |page| {
-            let repeated = page.into_iter().filter(|letter| is_repeated(letter, &self.agent_type, topics));
-            names.extend(repeated.map(|letter| letter.name));
-            Ok(true)
-        });
-        listed.await?.check()?;
-        Ok(names)
+        let wanted = |letter: &DeadLetter| is_repeated(letter, &self.agent_type, topics);
+        let found =
+            dead_letter::fetch(&self.client, Kind::DeadLetter, self.own_letters(), usize::MAX, wanted)
+                .await?;
+        Ok(found.without_gaps()?.into_iter().map(|letter| letter.name).collect())
     }
 
     async fn drop_dead_letters(&self, topics: &[String]) -> anyhow::Result<u64> {
@@ -343,7 +339,8 @@ impl Rebuild {
     async fn delete_agents(&self) -> anyhow::Result<u64> {
         let mut selection = Selection::of_type(&self.client, &self.agent_type).await?;
         let total = selection.count(&self.client).await?;
-        let (command, mut waiting) = (bulk_command(total), Waiting::begin(self.timeout));
+        let command = bulk_command(total);
+        let mut waiting = Waiting::begin(self.timeout);
         let mut deleted = 0;
         while let Some(agents) = selection.next_batch(&self.client).await? {
             check_rebuilding(&self.subscriptions().await?)?;
@@ -362,8 +359,7 @@ impl Rebuild {
             command: Some(command),
         };
         let done = self.client.agents().delete_agents(request).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        let done = response_of(done, &self.client, "delete agents")?;
+        let done = response_of_change(done, &self.client, "delete agents")?;
         if let Some(failed) = done.failures.first() {
             bail!("{} may not be deleted: {}", failed.agent, failed.error);
         }
@@ -372,7 +368,8 @@ impl Rebuild {
 
     /// Waits until the records that were published so far have had their turns. Publishers may never let the lag reach 0.
     async fn await_delivery(&self) -> anyhow::Result<()> {
-        let (mut waiting, mut ends) = (Waiting::begin(self.timeout), None);
+        let mut waiting = Waiting::begin(self.timeout);
+        let mut ends = None;
         // The lowest number of pending records since all were delivered, and its time.
         let mut lowest: Option<(u64, Instant)> = None;
         loop {
@@ -507,7 +504,8 @@ mod tests {
     fn the_subscribers_of_the_topics_that_a_type_publishes_to_are_named() {
         let listed = |hosted: &afdg_agent::AgentType| {
             let description = hosted.description();
-            let (name, descriptors) = (description.name.clone(), description.descriptors.clone());
+            let name = description.name.clone();
+            let descriptors = description.descriptors.clone();
             AgentType { name, descriptors, ..Default::default() }
         };
         let types: Vec<_> = afdg_example_retail::types().iter().map(listed).collect();
