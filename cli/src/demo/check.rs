@@ -83,10 +83,8 @@ fn difference(customer: &Customer, summary: &Summary) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::{
-        money::Cents,
-        purchases::{Date, read},
-    };
+    use crate::demo::{money::Cents, purchases::read};
+    use jiff::civil::Date;
 
     #[test]
     fn every_difference_is_told() {
@@ -95,8 +93,8 @@ mod tests {
         let right = Summary {
             purchases: 2,
             total: Cents(1_250),
-            first: Some(Date(20_170_101)),
-            last: Some(Date(20_170_102)),
+            first: Some(Date::constant(2017, 1, 1)),
+            last: Some(Date::constant(2017, 1, 2)),
         };
         assert_eq!(difference(customer, &right), None);
         let twice = Summary { purchases: 3, total: Cents(1_300), ..right };
@@ -104,7 +102,7 @@ mod tests {
             difference(customer, &twice).unwrap(),
             "3 purchases instead of 2, a total of 13.00 instead of 12.50"
         );
-        let late = Summary { last: Some(Date(20_170_103)), ..right };
+        let late = Summary { last: Some(Date::constant(2017, 1, 3)), ..right };
         assert!(difference(customer, &late).unwrap().contains("2017-01-03 instead of"));
         let mut checked = Checked::default();
         checked.add(customer, Ok(right));

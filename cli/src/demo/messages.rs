@@ -1,11 +1,9 @@
 //! Encodes the requests to customers' agents, and decodes their responses.
 
-use super::{
-    money::Cents,
-    purchases::{Date, Purchase},
-};
+use super::{money::Cents, purchases::Purchase};
 use afdg_example_shop::v1;
 use bytes::Bytes;
+use jiff::civil::Date;
 use prost::Message;
 
 pub const RECORD_PURCHASE: &str = "RecordPurchase";
@@ -32,7 +30,7 @@ pub struct Summary {
 pub fn record_purchase(purchase: &Purchase) -> Bytes {
     let request = v1::RecordPurchaseRequest {
         customer: String::new(),
-        date: format!("{:08}", purchase.date.0),
+        date: purchase.date.strftime("%Y%m%d").to_string(),
         amount_cents: purchase.amount.0,
     };
     request.encode_to_vec().into()
@@ -47,7 +45,9 @@ pub fn read_summary(response: &[u8]) -> Result<Summary, String> {
     let summary = v1::Summary::decode(response).map_err(|error| error.to_string())?;
     let date = |text: &str| match text {
         "" => Ok(None),
-        text => Date::parse(text).map(Some).ok_or_else(|| format!("'{}' is not a date", text.escape_debug())),
+        text => {
+            text.parse::<Date>().map(Some).map_err(|_| format!("'{}' is not a date", text.escape_debug()))
+        }
     };
     Ok(Summary {
         purchases: summary.count,
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn a_purchase_and_a_summary_survive_the_wire() {
-        let purchase = Purchase { row: 1, date: Date(20_170_101), amount: Cents(1_177) };
+        let purchase = Purchase { row: 1, date: Date::constant(2017, 1, 1), amount: Cents(1_177) };
         let request = v1::RecordPurchaseRequest::decode(record_purchase(&purchase)).unwrap();
         assert_eq!((request.date.as_str(), request.amount_cents), ("20170101", 1_177));
         let summary = v1::Summary {
@@ -73,7 +73,7 @@ mod tests {
             last_date: "20170102".into(),
         };
         let read = read_summary(&summary.encode_to_vec()).unwrap();
-        assert_eq!((read.purchases, read.last), (2, Some(Date(20_170_102))));
+        assert_eq!((read.purchases, read.last), (2, Some(Date::constant(2017, 1, 2))));
         assert_eq!(read_summary(b"").unwrap().first, None);
         let wrong = v1::Summary { first_date: "x".into(), ..summary };
         assert!(read_summary(&wrong.encode_to_vec()).is_err());

@@ -219,10 +219,7 @@ fn read_input(args: &DemoArgs) -> anyhow::Result<(String, Purchases)> {
     };
     let name = file.display().to_string();
     match std::fs::File::open(file) {
-        Ok(opened) => {
-            purchases::check_length(&name, &opened)?;
-            Ok((name.clone(), purchases::read(&name, opened)?))
-        }
+        Ok(opened) => Ok((name.clone(), purchases::read(&name, opened)?)),
         Err(error) => usage(format!("can't open the file {name}: {error}")),
     }
 }

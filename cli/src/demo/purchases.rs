@@ -6,17 +6,12 @@
 use super::{
     cells::{self, excerpt},
     money::Cents,
-    sheet::{Cells, ROW_BYTES_MAX, Sheet, Unreadable},
+    sheet::{Cells, Sheet, Unreadable},
 };
 use crate::failure::{Usage, usage};
-use afdg_text::{ByteLines, Splitting};
 use afdg_types::AgentRef;
-use std::{
-    collections::HashMap,
-    fmt,
-    fs::File,
-    io::{Read, Seek},
-};
+use jiff::civil::Date;
+use std::{collections::HashMap, io::Read};
 
 /// The agent type that records purchases.
 pub const CUSTOMER: &str = "shop.v1.Customer";
@@ -24,8 +19,6 @@ pub const CUSTOMER: &str = "shop.v1.Customer";
 pub const COLUMNS: [&str; 3] = ["ID", "Date", "Amount"];
 /// Maximum number of rows, which are all held in memory.
 pub const ROWS_MAX: u32 = 20_000_000;
-/// Size of the shortest valid row with its line end.
-const ROW_BYTES_MIN: u64 = "1,20170101,1\n".len() as u64;
 /// Maximum number of invalid rows that are described.
 const TOLD_MAX: usize = 10;
 
@@ -35,27 +28,6 @@ pub struct Purchase {
     pub row: u32,
     pub date: Date,
     pub amount: Cents,
-}
-
-/// A date as a number, such as `20170131`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Date(pub u32);
-
-impl Date {
-    /// Parses YYYYMMDD. Returns `None` if the date does not exist.
-    pub fn parse(text: &str) -> Option<Date> {
-        if text.len() != 8 || !text.bytes().all(|b| b.is_ascii_digit()) {
-            return None;
-        }
-        text.parse::<jiff::civil::Date>().ok().filter(|date| date.year() > 0)?;
-        text.parse().ok().map(Date)
-    }
-}
-
-impl fmt::Display for Date {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04}-{:02}-{:02}", self.0 / 10_000, self.0 / 100 % 100, self.0 % 100)
-    }
 }
 
 /// Formats a date, or `none`.
@@ -79,29 +51,9 @@ pub struct Purchases {
     pub total: Cents,
 }
 
-/// Refuses a file with too many rows before [`read`] holds them in memory.
-pub fn check_length(name: &str, mut file: &File) -> anyhow::Result<()> {
-    if file.metadata()?.len() < u64::from(ROWS_MAX) * ROW_BYTES_MIN {
-        return Ok(());
-    }
-    // `read` reports any error. The first line is the header.
-    let mut lines = ByteLines::new(file, ROW_BYTES_MAX, Splitting::Text).map_while(Result::ok);
-    if lines.nth(ROWS_MAX as usize + 1).is_some() {
-        return too_many_rows(name);
-    }
-    Ok(file.rewind()?)
-}
-
-fn too_many_rows<T>(name: &str) -> anyhow::Result<T> {
-    usage(format!("{name}: the file has more than {ROWS_MAX} rows"))
-}
-
 /// Reads purchases from CSV. Errors refer to the input as `name`.
 pub fn read(name: &str, from: impl Read) -> anyhow::Result<Purchases> {
-    let unreadable = |Unreadable { line, why }| match line {
-        Some(line) => Usage(format!("{name}:{line}: {why}")),
-        None => Usage(format!("{name}: {why}")),
-    };
+    let unreadable = |Unreadable { line, why }| Usage(format!("{name}:{line}: {why}"));
     let mut table = Table::default();
     let mut problems = Problems { name, told: Vec::new(), count: 0 };
     if let Some(mut sheet) = Sheet::open(from).map_err(unreadable)? {
@@ -110,7 +62,7 @@ pub fn read(name: &str, from: impl Read) -> anyhow::Result<Purchases> {
         }
         while let Some(next) = sheet.next_row().map_err(unreadable)? {
             if u64::from(table.purchases.rows) + problems.count >= u64::from(ROWS_MAX) {
-                return too_many_rows(name);
+                return usage(format!("{name}: the file has more than {ROWS_MAX} rows"));
             }
             if let Err(why) = next.cells.and_then(|cells| table.add(row(&cells)?)) {
                 problems.add(next.line, why);
@@ -222,8 +174,8 @@ mod tests {
         assert_eq!((read.rows, read.total), (3, Cents(1_250)));
         let ids: Vec<_> = read.customers.iter().map(|customer| customer.id.as_str()).collect();
         assert_eq!(ids, ["7", "8"]);
-        let rows: Vec<_> = read.customers[0].purchases.iter().map(|one| (one.row, one.date.0)).collect();
-        assert_eq!(rows, [(1, 20_170_101), (3, 20_161_231)]);
+        let rows: Vec<_> = read.customers[0].purchases.iter().map(|one| (one.row, one.date)).collect();
+        assert_eq!(rows, [(1, Date::constant(2017, 1, 1)), (3, Date::constant(2016, 12, 31))]);
         assert_eq!(read.customers[0].total, Cents(1_250));
     }
 
@@ -261,7 +213,11 @@ mod tests {
                 b"Sales\nID;Date;Sum\n",
                 "p.csv:2: expected the header ID,Date,Amount in any order, but 'ID;Date;Sum' lacks Amount",
             ),
-            (b"PK\x03\x04", "p.csv: it is a ZIP archive"),
+            (b"PK\x03\x04\x14\0", "p.csv:1: the line is not UTF-8 text"),
+            (b"I\0D\0,\0D\0a\0t\0e\0", "p.csv:1: the line is not UTF-8 text"),
+            (b"\xEF\xBB\xBFID,Date,Amount\nZo\xEB,20170101,1\n", "p.csv:2: the ID is not UTF-8"),
+            (b"Sales\r\n\r\nID,Date,Amount,Note\r\n\r\n1,20170101,x,\"a\r\nb\"\r\n", "p.csv:5: the Amount"),
+            (b"ID,Date,Amount\r1,20170101,1\r1,20170101,x", "p.csv:3: the Amount"),
         ] {
             assert!(refusal(text).contains(why), "{}", refusal(text));
         }
@@ -315,9 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn days_are_those_of_the_calendar() {
-        assert!(Date::parse("20000229").is_some() && Date::parse("19000229").is_none());
-        assert_eq!(Date::parse("20180630").unwrap().to_string(), "2018-06-30");
+    fn an_endless_row_is_refused() {
+        for start in ["", "ID,Date,Amount\n", "ID,Date,Amount\n\""] {
+            let error = read("p.csv", start.as_bytes().chain(std::io::repeat(b','))).unwrap_err();
+            assert!(error.to_string().contains("more than 65536 bytes"), "{error}");
+        }
     }
 
     #[test]
@@ -332,8 +290,8 @@ mod tests {
         assert_eq!((all.rows, all.customers.len(), all.total), (69_659, 23_544, Cents(250_031_563)));
         let purchases = || all.customers.iter().flat_map(|customer| &customer.purchases);
         assert_eq!(purchases().filter(|one| one.amount == Cents(0)).count(), 80);
-        let dates = || purchases().map(|one| one.date.0);
-        assert_eq!((dates().min(), dates().max()), (Some(20_170_101), Some(20_180_630)));
+        let dates = || purchases().map(|one| one.date);
+        assert_eq!([dates().min(), dates().max()].map(shown), ["2017-01-01", "2018-06-30"]);
         let customer = |id: &str| {
             let found = all.customers.iter().find(|customer| customer.id == id).unwrap();
             (found.purchases.len(), found.total.0)

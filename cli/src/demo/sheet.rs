@@ -4,17 +4,19 @@
 //! it, other columns, empty rows and the repeated headers of concatenated files are skipped.
 
 use super::purchases::COLUMNS;
-use afdg_text::{ByteLine, ByteLines, Splitting};
 use csv::ByteRecord;
-use std::io::{self, Cursor, Read};
+use encoding_rs_io::DecodeReaderBytes;
+use std::io::{self, BufRead, BufReader, Chain, Read};
 
 /// Maximum size of a row, which can span lines within quotes.
-pub const ROW_BYTES_MAX: usize = 64 * 1024;
+const ROW_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of lines above the header, without blank ones.
 const TITLE_LINES_MAX: usize = 100;
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Starts a line that tells Excel the separator.
 const SEPARATOR_LINE: &[u8] = b"sep=";
+/// Each of several concatenated files can start with a byte-order mark.
+const MARK: char = '\u{FEFF}';
 
 /// The trimmed cells of [`COLUMNS`], in that order.
 pub type Cells = [String; 3];
@@ -27,14 +29,16 @@ pub struct Row {
 
 /// An error after which no row can be read.
 pub struct Unreadable {
-    pub line: Option<u64>,
+    pub line: u64,
     pub why: String,
 }
 
 pub struct Sheet<R> {
-    reader: csv::Reader<RowInput<R>>,
+    reader: csv::Reader<BufReader<Input<R>>>,
     record: ByteRecord,
     header: Header,
+    /// Number of the first header's line, after which `reader` starts.
+    header_line: u64,
     /// The lines above the header that have its columns.
     pub titles: Vec<(u64, Cells)>,
 }
@@ -42,40 +46,50 @@ pub struct Sheet<R> {
 impl<R: Read> Sheet<R> {
     /// Reads up to the header. Returns `None` for an empty file.
     pub fn open(input: R) -> Result<Option<Self>, Unreadable> {
-        let mut lines = ByteLines::new(input, ROW_BYTES_MAX, Splitting::Text);
-        let (mut titles, mut separators) = (Vec::new(), SEPARATORS.to_vec());
-        while titles.len() <= TITLE_LINES_MAX
-            && let Some(line) = lines.next()
-        {
-            let line = line.map_err(|error| Unreadable { line: None, why: error.to_string() })?;
-            if let Some(&[separator, ..]) = line.bytes.strip_prefix(SEPARATOR_LINE) {
-                separators = [&[separator], &SEPARATORS[..]].concat();
+        let mut input = BufReader::new(Input::new(input));
+        let mut titles: Vec<Title> = Vec::new();
+        let mut separators = SEPARATORS.to_vec();
+        let mut line = 0;
+        while titles.len() <= TITLE_LINES_MAX && !input.get_ref().has_ended {
+            line += 1;
+            let mut bytes = Vec::new();
+            input
+                .read_until(b'\n', &mut bytes)
+                .map_err(|error| Unreadable { line, why: error.to_string() })?;
+            input.get_mut().row_bytes = 0;
+            let text = String::from_utf8_lossy(&bytes).trim_matches(['\r', '\n', MARK]).to_owned();
+            if let Some(&[separator, ..]) = text.as_bytes().strip_prefix(SEPARATOR_LINE) {
+                separators.insert(0, separator);
             }
             for &separator in &separators {
-                let Some(header) = Header::parse(&split(&line, separator)) else { continue };
-                let header = header.map_err(|why| Unreadable { line: Some(line.number), why })?;
+                let Some(header) = Header::parse(&split(&text, separator)) else { continue };
+                let header = header.map_err(|why| Unreadable { line, why })?;
                 let cells_of =
-                    |line: &ByteLine| Some((line.number, header.cells(&split(line, separator)).ok()?));
+                    |title: &Title| Some((title.line, header.cells(&split(&title.text, separator)).ok()?));
                 let titles = titles.iter().filter_map(cells_of).collect();
-                let input = RowInput { lines, line: Cursor::default(), row_line: None, row_bytes: 0 };
                 let reader = reader(separator).from_reader(input);
-                return Ok(Some(Self { reader, record: ByteRecord::new(), header, titles }));
+                return Ok(Some(Self {
+                    reader,
+                    record: ByteRecord::new(),
+                    header,
+                    header_line: line,
+                    titles,
+                }));
             }
-            titles.push(line);
+            if !text.trim().is_empty() {
+                titles.push(Title { line, text });
+            }
         }
         no_header(&titles).map_or(Ok(None), Err)
     }
 
     pub fn next_row(&mut self) -> Result<Option<Row>, Unreadable> {
-        loop {
-            let read = self.reader.read_byte_record(&mut self.record);
-            let line = self.reader.get_mut().end_row();
-            let has_row = read.map_err(|error| Unreadable { line, why: error.to_string() })?;
-            let Some(line) = line.filter(|_| has_row) else { return Ok(None) };
-            let mut filled = self.record.iter().filter(|cell| !cell.trim_ascii().is_empty());
+        while let Some(line) = self.read_record()? {
+            let mut filled =
+                self.record.iter().map(String::from_utf8_lossy).filter(|cell| !trim(cell).is_empty());
             match (filled.next(), filled.next()) {
                 (None, _) => continue,
-                (Some(only), None) if only.starts_with(SEPARATOR_LINE) => continue,
+                (Some(only), None) if trim(&only).as_bytes().starts_with(SEPARATOR_LINE) => continue,
                 _ => {}
             }
             let cells = self.header.cells(&self.record);
@@ -83,11 +97,36 @@ impl<R: Read> Sheet<R> {
             let has_date =
                 cells.as_ref().is_ok_and(|[_, date, _]| date.starts_with(|first: char| first.is_numeric()));
             match if has_date { None } else { Header::parse(&self.record) } {
-                Some(header) => self.header = header.map_err(|why| Unreadable { line: Some(line), why })?,
+                Some(header) => self.header = header.map_err(|why| Unreadable { line, why })?,
                 None => return Ok(Some(Row { line, cells })),
             }
         }
+        Ok(None)
     }
+
+    /// Reads the next record. Returns the line on which it starts.
+    fn read_record(&mut self) -> Result<Option<u64>, Unreadable> {
+        let line = self.header_line + self.reader.position().line();
+        let read = self.reader.read_byte_record(&mut self.record);
+        if !read.map_err(|error| Unreadable { line, why: error.to_string() })? {
+            return Ok(None);
+        }
+        let input = self.reader.get_mut().get_mut();
+        input.row_bytes = 0;
+        // The last line has an end, so only an open quote makes the parser read beyond it.
+        if input.has_ended {
+            return Err(Unreadable { line, why: "a quote in this row is not closed".to_owned() });
+        }
+        // Counted from the record's end, because the parser skips blank lines before it.
+        let lines = self.record.as_slice().split(|byte| *byte == b'\n').count() as u64;
+        Ok(Some(self.header_line + self.reader.position().line() - lines))
+    }
+}
+
+/// A line above the header.
+struct Title {
+    line: u64,
+    text: String,
 }
 
 struct Header {
@@ -117,8 +156,9 @@ impl Header {
             return Err(format!("expected {} columns, got {}{advice}", self.width, record.len()));
         }
         let cell = |column: usize| match str::from_utf8(&record[self.indexes[column]]) {
-            Ok(text) => Ok(trim(text).to_owned()),
-            Err(_) => Err(format!("the {} is not UTF-8; save the file as UTF-8", COLUMNS[column])),
+            // After a byte-order mark, the decoder replaces invalid bytes.
+            Ok(text) if !text.contains(char::REPLACEMENT_CHARACTER) => Ok(trim(text).to_owned()),
+            _ => Err(format!("the {} is not UTF-8; save the file as UTF-8", COLUMNS[column])),
         };
         Ok([cell(0)?, cell(1)?, cell(2)?])
     }
@@ -143,37 +183,37 @@ fn filled_width(record: &ByteRecord) -> usize {
     record.len() - record.iter().rev().take_while(|cell| cell.trim_ascii().is_empty()).count()
 }
 
-/// Removes spaces, and the quotes that the parser leaves if a space precedes them.
+/// Removes spaces and a mark, and the quotes that the parser leaves if either precedes them.
 fn trim(cell: &str) -> &str {
-    let trimmed = cell.trim();
+    let trimmed = cell.trim_start_matches(MARK).trim();
     let unquoted = trimmed.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    unquoted.filter(|_| cell.starts_with(' ')).map_or(trimmed, str::trim)
+    unquoted.filter(|_| cell.starts_with([' ', MARK])).map_or(trimmed, str::trim)
 }
 
 /// Describes the line that is most like a header. Returns `None` if there are no lines.
-fn no_header(lines: &[ByteLine]) -> Option<Unreadable> {
-    let splits = lines.iter().flat_map(|line| SEPARATORS.map(|separator| (line, split(line, separator))));
+fn no_header(titles: &[Title]) -> Option<Unreadable> {
+    let splits =
+        titles.iter().flat_map(|title| SEPARATORS.map(|separator| (title, split(&title.text, separator))));
     let missing =
         |record| Vec::from_iter(COLUMNS.into_iter().filter(|column| indexes_of(column, &record).is_empty()));
-    let (line, missing) =
-        splits.map(|(line, record)| (line, missing(record))).min_by_key(|(_, missing)| missing.len())?;
-    Some(match line.text() {
-        Ok(text) => Unreadable {
-            line: Some(line.number),
-            why: format!(
-                "expected the header {} in any order, but '{}' lacks {}",
-                COLUMNS.join(","),
-                super::cells::excerpt(text),
-                missing.join(", ")
-            ),
-        },
-        Err(error) => Unreadable { line: None, why: error.to_string() },
-    })
+    let (title, missing) =
+        splits.map(|(title, record)| (title, missing(record))).min_by_key(|(_, missing)| missing.len())?;
+    let why = if title.text.contains(['\0', char::REPLACEMENT_CHARACTER]) {
+        "the line is not UTF-8 text; save the file as CSV in UTF-8".to_owned()
+    } else {
+        format!(
+            "expected the header {} in any order, but '{}' lacks {}",
+            COLUMNS.join(","),
+            super::cells::excerpt(&title.text),
+            missing.join(", ")
+        )
+    };
+    Some(Unreadable { line: title.line, why })
 }
 
-fn split(line: &ByteLine, separator: u8) -> ByteRecord {
+fn split(line: &str, separator: u8) -> ByteRecord {
     // Reading from memory does not fail.
-    reader(separator).from_reader(&line.bytes[..]).byte_records().flatten().next().unwrap_or_default()
+    reader(separator).from_reader(line.as_bytes()).byte_records().flatten().next().unwrap_or_default()
 }
 
 fn reader(separator: u8) -> csv::ReaderBuilder {
@@ -182,38 +222,40 @@ fn reader(separator: u8) -> csv::ReaderBuilder {
     builder
 }
 
-/// Gives the parser one line at a time, and so knows where the current row has started.
-struct RowInput<R> {
-    lines: ByteLines<R>,
-    line: Cursor<Vec<u8>>,
-    row_line: Option<u64>,
+/// The decoded file, with what `csv` lacks: a limit on a row, and line numbers that are right for every line end.
+struct Input<R> {
+    text: Chain<DecodeReaderBytes<R, Vec<u8>>, &'static [u8]>,
+    /// Bytes that were read since the last row has ended.
     row_bytes: usize,
+    is_after_cr: bool,
+    has_ended: bool,
 }
 
-impl<R> RowInput<R> {
-    /// Returns the first line of the row that the parser has just read.
-    fn end_row(&mut self) -> Option<u64> {
-        self.row_bytes = 0;
-        self.row_line.take()
+impl<R: Read> Input<R> {
+    fn new(file: R) -> Self {
+        let text = DecodeReaderBytes::new(file).chain(&b"\n"[..]);
+        Self { text, row_bytes: 0, is_after_cr: false, has_ended: false }
     }
 }
 
-impl<R: Read> Read for RowInput<R> {
+impl<R: Read> Read for Input<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.line.position() == self.line.get_ref().len() as u64 {
-            // The parser would take the rest of the file for one value.
-            let unclosed = || Err(io::Error::other("a quote in this row is not closed"));
-            let Some(ByteLine { number, mut bytes }) = self.lines.next().transpose()? else {
-                return if self.row_line.is_some() { unclosed() } else { Ok(0) };
-            };
-            self.row_line.get_or_insert(number);
-            self.row_bytes += bytes.len();
-            if self.row_bytes > ROW_BYTES_MAX {
-                return unclosed();
-            }
-            bytes.push(b'\n');
-            self.line = Cursor::new(bytes);
+        if self.row_bytes > ROW_BYTES_MAX {
+            let why = format!("the row has more than {ROW_BYTES_MAX} bytes, or a quote in it is not closed");
+            return Err(io::Error::other(why));
         }
-        self.line.read(into)
+        let count = self.text.read(into)?;
+        self.row_bytes += count;
+        self.has_ended = count == 0;
+        // The parser ends a row at the first CR or LF, but counts only LF. So CR becomes LF, and CRLF becomes LF CR.
+        for byte in &mut into[..count] {
+            let is_after_cr = std::mem::replace(&mut self.is_after_cr, *byte == b'\r');
+            match byte {
+                b'\r' => *byte = b'\n',
+                b'\n' if is_after_cr => *byte = b'\r',
+                _ => {}
+            }
+        }
+        Ok(count)
     }
 }
