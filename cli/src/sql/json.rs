@@ -2,8 +2,12 @@
 //!
 //! Beyond the standard, it accepts `NaN` and `Infinity` as Python writes them, a comma after the last member, and half of a
 //! surrogate pair, which is left when JavaScript cuts a text. That becomes U+FFFD.
+//!
+//! No crate reads all of that: serde_json refuses `NaN`, and jiter refuses half of a pair. serde_json reads the strings.
 
 use super::datum::Datum;
+use bytes::Bytes;
+use serde::de::IgnoredAny;
 
 /// Most digits of a decimal before and after its point. Together, they fill DuckDB's widest decimal.
 const WHOLE_DIGITS_MAX: usize = 20;
@@ -46,7 +50,7 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn value(&mut self, depth: usize) -> Option<Datum> {
-        if self.take('"') {
+        if self.rest.trim_start_matches(SPACES).starts_with('"') {
             return self.text().map(Datum::Text);
         }
         if depth < self.depth_max && self.take('[') {
@@ -54,7 +58,7 @@ impl Parser<'_> {
         }
         if depth < self.depth_max && self.take('{') {
             let entry = |this: &mut Self| {
-                let name = this.take('"').then(|| this.text())??;
+                let name = this.text()?;
                 Some((name, this.take(':').then(|| this.value(depth + 1))??))
             };
             return self.members('}', entry).map(Datum::Object);
@@ -81,44 +85,19 @@ impl Parser<'_> {
         Some(members)
     }
 
-    /// Reads the rest of a string.
     fn text(&mut self) -> Option<String> {
-        let mut text = String::new();
-        loop {
-            let end = self.rest.bytes().position(|byte| byte == b'"' || byte == b'\\' || byte < b' ')?;
-            text.push_str(&self.rest[..end]);
-            self.rest = &self.rest[end..];
-            let character = match self.rest.as_bytes() {
-                [b'"', ..] => return self.take('"').then_some(text),
-                [b'\\', b'u', ..] => {
-                    let units = self.escaped_units()?;
-                    text.extend(
-                        char::decode_utf16(units).map(|one| one.unwrap_or(char::REPLACEMENT_CHARACTER)),
-                    );
-                    continue;
-                }
-                [b'\\', escaped @ (b'"' | b'\\' | b'/'), ..] => char::from(*escaped),
-                [b'\\', b'b', ..] => '\x08',
-                [b'\\', b'f', ..] => '\x0c',
-                [b'\\', b'n', ..] => '\n',
-                [b'\\', b'r', ..] => '\r',
-                [b'\\', b't', ..] => '\t',
-                _ => return None,
-            };
-            text.push(character);
-            self.rest = &self.rest[2..];
+        let rest = Some(self.rest.trim_start_matches(SPACES)).filter(|rest| rest.starts_with('"'))?;
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let quoted;
+        (quoted, self.rest) = rest.split_at(values.byte_offset());
+        if !quoted.contains('\\') {
+            return Some(quoted[1..quoted.len() - 1].to_owned());
         }
-    }
-
-    /// Reads consecutive escapes such as `\ud83d`.
-    fn escaped_units(&mut self) -> Option<Vec<u16>> {
-        let mut units = Vec::new();
-        while let Some(rest) = self.rest.strip_prefix("\\u") {
-            let (digits, rest) = rest.split_at_checked(4).filter(|(digits, _)| !digits.starts_with('+'))?;
-            units.push(u16::from_str_radix(digits, 16).ok()?);
-            self.rest = rest;
-        }
-        Some(units)
+        // As bytes, half of a pair is allowed. It becomes three invalid bytes, of which the first is 0xED.
+        let bytes: Bytes = serde_json::from_str(quoted).ok()?;
+        let replacement = |invalid: &[u8]| if invalid == [0xED] { "\u{FFFD}" } else { "" };
+        Some(bytes.utf8_chunks().flat_map(|chunk| [chunk.valid(), replacement(chunk.invalid())]).collect())
     }
 
     /// Skips spaces. Then skips `expected` and returns `true`, if it is next.

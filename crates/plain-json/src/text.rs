@@ -1,5 +1,9 @@
 //! Takes JSON apart that is known to be valid. It builds no tree, and numbers keep their digits.
+//!
+//! serde_json finds the end of each value. Its `RawValue` is not used: that feature makes every `Value` in the program
+//! parse the text under a reserved key as JSON, with a new limit on nesting each time.
 
+use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
 /// A member of an object.
@@ -93,18 +97,10 @@ pub fn indented(json: &str) -> String {
 
 /// Returns 0 at the end of a list or an object.
 fn length_of_value(text: &str) -> usize {
-    let (mut depth, mut is_in_string, mut is_escaped) = (0_usize, false, false);
-    for (at, byte) in text.bytes().enumerate() {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            _ if is_in_string => {}
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' if depth > 0 => depth -= 1,
-            b']' | b'}' | b',' | b':' | b' ' | b'\t' | b'\r' | b'\n' if depth == 0 => return at,
-            _ => {}
-        }
+    // Creating the parser's error for a bracket would allocate.
+    if text.starts_with([']', '}']) {
+        return 0;
     }
-    text.len()
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next().and_then(Result::ok).map_or(0, |_| values.byte_offset())
 }

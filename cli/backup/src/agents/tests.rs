@@ -75,6 +75,7 @@ fn a_file_is_read_as_editors_and_tools_save_it() {
     let utf16 = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
     for variant in [
         format!("\u{feff}\n{}", clean.replace('\n', "\r\n \r\n")).into_bytes(),
+        clean.replace('\n', "\n\u{feff}").into_bytes(),
         clean.replace('\n', "\r").into_bytes(),
         clean.replace('\n', " ").into_bytes(),
         clean.replace('{', "{\n  ").replace(']', "\n\n]").into_bytes(),
@@ -109,7 +110,7 @@ fn a_wrong_line_is_named_with_the_cause() {
         (line("b", "500.00000000000000001"), "would be rounded"),
         (line("b", "1e-400"), "would be rounded"),
         (line("b", "1e400"), "would be rounded"),
-        (line("b", &"[".repeat(100_000)), "127 levels"),
+        (line("b", &"[".repeat(100_000)), "recursion limit exceeded"),
         (line("b", &format!("\"{}\"", "x".repeat(1 << 20))), "at most 1048576"),
         (schedule(r#"{"period_ms":1}}}"#), "schedule 's': a schedule's period"),
         (schedule(r#"{"period_ms":60000}},"untill_ms":1}"#), "untill_ms"),
@@ -117,6 +118,21 @@ fn a_wrong_line_is_named_with_the_cause() {
         let file = format!("{}\n\n{wrong}\n{}\n", line("a", "1"), line("z", "1"));
         let error = check_lines(file.as_bytes()).unwrap_err().to_string();
         assert!(error.starts_with("line 3: ") && error.contains(cause), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn invalid_text_is_refused_and_never_replaced() {
+    let replaced = line("a", "\"\u{fffd}\"");
+    assert_eq!(check_lines(replaced.as_bytes()).unwrap(), 1);
+    let half_a_pair = |unit| if unit == 0xFFFD { 0xD83D } else { unit };
+    for file in [
+        b"\xEF\xBB\xBF\n{\"agent\":\"t.T/Zo\xEB\"}".to_vec(),
+        format!("\u{feff}\n{replaced}").encode_utf16().map(half_a_pair).flat_map(u16::to_le_bytes).collect(),
+        format!("\n{}", line("a", "1")).encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ] {
+        let error = check_lines(file.as_slice()).unwrap_err().to_string();
+        assert!(error.starts_with("line 2: it is not UTF-8 text"), "{error}");
     }
 }
 
