@@ -14,8 +14,7 @@ pub(crate) use key_set::time_left;
 pub use key_url::KeyUrl;
 pub use names::token_line;
 
-use afdg_runtime::{FromFiles, Reloads};
-use afdg_text::{FILE_BYTES_MAX, TextError};
+use afdg_runtime::{FromFiles, Reloads, TEXT_BYTES_MAX};
 use afdg_tls::Download;
 use afdg_types::access::Claims;
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
@@ -188,7 +187,7 @@ impl Keys {
                     let accept = HeaderValue::from_static("application/jwk-set+json, application/json");
                     Box::pin(async move {
                         let body = download.get(url.uri(), HeaderMap::from_iter([(ACCEPT, accept)])).await;
-                        text(&body.map_err(|error| error.to_string())?)
+                        Ok(text(&body.map_err(|error| error.to_string())?))
                     })
                 });
                 Ok(Self::Provider(ProviderKeys::start(fetch, settings, reload)))
@@ -209,15 +208,16 @@ fn reader(file: &Path) -> impl Fn() -> Content + use<> {
     move || {
         let mut bytes = Vec::new();
         let read =
-            File::open(&file).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        if read.map_err(|error| error.to_string())? > FILE_BYTES_MAX {
-            return Err(TextError::TooLarge { bytes_max: FILE_BYTES_MAX }.to_string());
+            File::open(&file).and_then(|file| file.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+        if read.map_err(|error| error.to_string())? > TEXT_BYTES_MAX {
+            return Err(format!("it has more than {TEXT_BYTES_MAX} bytes"));
         }
-        text(&bytes)
+        Ok(text(&bytes))
     }
 }
 
-/// Replaces invalid UTF-8, which then affects only its own line.
-fn text(bytes: &[u8]) -> Content {
-    afdg_text::decode_lossy(bytes).map_err(|error| error.to_string())
+/// Replaces invalid bytes, so that they make only their own line invalid, and not the tokens of all lines.
+fn text(bytes: &[u8]) -> String {
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+    text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{FEFF}", "\n")
 }

@@ -3,7 +3,8 @@
 //! A worker starts in its file's folder, and libraries look for `.env` only there. So a `.env` in that folder is left to
 //! them, and the variables of one further up are passed to the worker.
 
-use std::{collections::BTreeMap, path::Path};
+use afdg_runtime::read_text;
+use std::{collections::BTreeMap, fs::File, path::Path};
 
 /// One of these is in the outermost folder of a project.
 const PROJECT_FILES: [&str; 5] = ["pyproject.toml", "package.json", "requirements.txt", "setup.py", ".git"];
@@ -18,9 +19,9 @@ pub(crate) fn above(folder: &Path) -> Result<BTreeMap<String, String>, String> {
     let Some(file) = nearest.filter(|nearest| *nearest != folder).map(|nearest| nearest.join(".env")) else {
         return Ok(BTreeMap::new());
     };
-    let text =
-        afdg_text::read_file(&file).map_err(|error| format!("{} can't be read: {error}", file.display()))?;
-    let text = text.replace("\r\n", "\n");
+    let text = File::open(&file)
+        .and_then(read_text)
+        .map_err(|error| format!("{} can't be read: {error}", file.display()))?;
     Ok(parse(&text, |name| std::env::var(name).ok()))
 }
 

@@ -8,12 +8,12 @@ use crate::{
     output::{Output, Table, bytes, grouped, ids, utc},
 };
 use afdg_backup::{Error, Key, Manifest, Repository, Retention};
-use afdg_runtime::process;
+use afdg_runtime::{process, read_text};
 use afdg_types::SlotSet;
 use anyhow::Context;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
-use std::{num::NonZeroUsize, path::PathBuf, time::UNIX_EPOCH};
+use std::{fs::File, num::NonZeroUsize, path::PathBuf, time::UNIX_EPOCH};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
@@ -114,7 +114,8 @@ pub(super) struct KeyArgs {
 impl KeyArgs {
     pub fn read(&self) -> anyhow::Result<Option<Key>> {
         let Some(file) = &self.key_file else { return Ok(None) };
-        let text = afdg_text::read_file(file)
+        let text = File::open(file)
+            .and_then(read_text)
             .or_else(|error| usage(format!("can't read {}: {error}", file.display())))?;
         text.parse().map(Some).with_context(|| format!("{} contains no key", file.display()))
     }

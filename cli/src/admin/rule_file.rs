@@ -11,11 +11,15 @@ use afdg_proto::{
     pb::admin::{Rule, change_rules_request::Change},
     rules::{rule_from_wire, rules_from_wire},
 };
+use afdg_runtime::read_text;
 use afdg_types::access::{AccessRule, AccessRules, Permission};
 use clap::Args;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 
 #[derive(Args, Debug)]
 #[command(after_help = r#"Adds the rules that the grid lacks, and then removes all others. If the command
@@ -112,7 +116,8 @@ pub async fn run(args: ApplyArgs, output: &mut Output) -> anyhow::Result<()> {
 /// Returns the distinct rules of a file, each also as it is sent.
 fn read(file: &Path) -> anyhow::Result<Vec<(AccessRule, Rule)>> {
     let name = file.display();
-    let text = afdg_text::read_file(file).map_err(|error| Usage(format!("can't read {name}: {error}")))?;
+    let text =
+        File::open(file).and_then(read_text).map_err(|error| Usage(format!("can't read {name}: {error}")))?;
     let entries: Vec<Entry> =
         serde_json::from_str(&text).map_err(|error| Usage(format!("{name} is no list of rules: {error}")))?;
     let mut rules: Vec<(AccessRule, Rule)> = Vec::new();

@@ -6,10 +6,11 @@ use crate::{
     output::Output,
 };
 use afdg_releases::SigningKey;
-use afdg_runtime::process;
+use afdg_runtime::{process, read_text};
 use anyhow::Context;
 use clap::Args;
 use std::{
+    fs::File,
     io::Write,
     path::{Path, PathBuf},
 };
@@ -47,7 +48,7 @@ pub fn create(KeyArgs { app, out }: &KeyArgs, output: &mut Output) -> anyhow::Re
 }
 
 pub(super) fn read(file: &Path) -> Result<SigningKey, Usage> {
-    let text = afdg_text::read_file(file).map_err(|error| error.to_string());
+    let text = File::open(file).and_then(read_text).map_err(|error| error.to_string());
     // Someone may have passed the key itself.
     let name = Some(file.display().to_string()).filter(|name| !name.contains("PRIVATE KEY"));
     let name = name.ok_or_else(|| Usage("--key takes the name of a file, not the key itself".to_owned()))?;

@@ -5,11 +5,12 @@
 
 use super::{NODES, cpu::Servers, echo::EchoProcess, recorder::Run};
 use crate::failure::usage;
-use afdg_runtime::{Disk, RealDisk};
+use afdg_runtime::{Disk, RealDisk, read_text};
 use anyhow::Context;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::{
+    fs::File,
     path::Path,
     time::{Duration, Instant},
 };
@@ -127,7 +128,7 @@ impl BaselineRun {
     /// Reads the JSON output of an earlier command.
     pub fn read(file: &Path) -> anyhow::Result<Vec<Self>> {
         let shown = file.display();
-        let text = match afdg_text::read_file(file) {
+        let text = match File::open(file).and_then(read_text) {
             Ok(text) => text,
             Err(error) => return usage(format!("--baseline {shown}: {error}")),
         };

@@ -1,11 +1,7 @@
 //! The JSON of a request: from the argument, a file or standard input.
 
 use crate::failure::usage;
-use afdg_types::limits::MESSAGE_BYTES_MAX;
 use std::io::Read;
-
-/// Maximum size of the JSON, which is longer than the encoded request.
-const JSON_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 
 /// Returns the JSON of a request: from standard input for `-`, from a file for `@FILE`, otherwise `argument`.
 pub fn read(argument: &str) -> anyhow::Result<String> {
@@ -20,7 +16,7 @@ pub fn read(argument: &str) -> anyhow::Result<String> {
 }
 
 fn bounded(name: &str, from: &mut dyn Read) -> anyhow::Result<String> {
-    afdg_text::read(from, JSON_BYTES_MAX)
+    afdg_runtime::read_text(from)
         .or_else(|error| usage(format!("can't read the request from {name}: {error}")))
 }
 

@@ -1,6 +1,7 @@
 //! The file in which a user's contexts are stored.
 
 use crate::{environment, failure::usage};
+use afdg_runtime::read_text;
 use anyhow::Context as _;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -34,7 +35,7 @@ impl Contexts {
     /// Reads the file. A user without the file, or without a home folder, has no contexts.
     pub fn load() -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        let text = match afdg_text::read_file(&path) {
+        let text = match File::open(&path).and_then(read_text) {
             Ok(text) => text,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 String::new()

@@ -8,7 +8,8 @@ use crate::{
     environment::{self, read},
     failure::usage,
 };
-use std::{fmt, path::Path};
+use afdg_runtime::read_text;
+use std::{fmt, fs::File, path::Path};
 
 /// The grid of a command.
 pub struct Target {
@@ -76,7 +77,7 @@ impl fmt::Display for Source {
 }
 
 pub fn read_token(file: &Path) -> anyhow::Result<String> {
-    match afdg_text::read_file(file) {
+    match File::open(file).and_then(read_text) {
         Ok(text) if text.split_whitespace().count() == 1 => Ok(text.trim().to_owned()),
         Ok(_) => usage(format!("{} must contain a token and nothing else", file.display())),
         Err(error) => usage(format!("can't read the token in {}: {error}", file.display())),

@@ -9,9 +9,9 @@ use super::{
     syntax::{Names, Node},
 };
 use crate::failure::{tell, usage};
-use afdg_text::FILE_BYTES_MAX;
+use afdg_runtime::read_text;
 use anyhow::Context;
-use std::{collections::BTreeSet, io::IsTerminal, rc::Rc};
+use std::{collections::BTreeSet, fs::File, io::IsTerminal, rc::Rc};
 
 /// DuckDB's function `query` takes one statement, which must only read.
 const RESULT: &str = "FROM query(getvariable('query'))";
@@ -41,12 +41,12 @@ impl Query {
 pub fn read(argument: Option<&str>) -> anyhow::Result<String> {
     let argument = argument.unwrap_or("-");
     let (source, text) = match argument.strip_prefix('@') {
-        Some(file) => (file, afdg_text::read_file(file)),
+        Some(file) => (file, File::open(file).and_then(read_text)),
         None if argument == "-" => {
             if std::io::stdin().is_terminal() {
                 tell("Type a query. Ctrl-D ends it.");
             }
-            ("standard input", afdg_text::read(std::io::stdin().lock(), FILE_BYTES_MAX).map_err(Into::into))
+            ("standard input", read_text(std::io::stdin().lock()))
         }
         None => return Ok(argument.trim_start_matches('\u{feff}').to_owned()),
     };

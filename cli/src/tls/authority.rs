@@ -9,6 +9,7 @@
 //! | `clients/NAME/` | certificates of clients |
 //! | `serial-numbers/NAME` | serial numbers of all certificates issued to a client, one per line |
 
+use afdg_runtime::read_text;
 use afdg_tls::{CA, CERTIFICATE, Certificate, KEY, REVOKED, server_name};
 use afdg_types::Role;
 use anyhow::Context;
@@ -151,7 +152,8 @@ impl Authority {
     /// Records the serial number of a client's new certificate, and of the one that it replaces.
     fn record_serial_number(&self, client: &Path, new: &Certificate) -> anyhow::Result<()> {
         let folder = self.folder.join(SERIAL_NUMBERS);
-        let replaced = afdg_text::read_file(self.folder.join(CLIENTS).join(client).join(CERTIFICATE)).ok();
+        let replaced =
+            fs::File::open(self.folder.join(CLIENTS).join(client).join(CERTIFICATE)).and_then(read_text).ok();
         let replaced = replaced.and_then(|text| Certificate::read(&text).ok());
         let mut lines = String::new();
         for certificate in replaced.iter().chain([new]) {
@@ -253,7 +255,7 @@ fn validity(days: i64) -> CertificateParams {
 }
 
 fn read(file: &Path) -> anyhow::Result<String> {
-    afdg_text::read_file(file).with_context(|| format!("can't read {}", file.display()))
+    fs::File::open(file).and_then(read_text).with_context(|| format!("can't read {}", file.display()))
 }
 
 /// Replaces a file at once, so that a server never reads half of it.

@@ -3,6 +3,7 @@
 mod define;
 mod export;
 mod limits;
+mod lines;
 mod options;
 mod printer;
 mod publish;

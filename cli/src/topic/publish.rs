@@ -1,15 +1,14 @@
 //! `afdg topic publish`. Each run is a new producer, so its retries store no record twice.
 
-use super::{options, retry::retry, screening::Screening, show};
+use super::{lines::Lines, options, retry::retry, screening::Screening, show};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
-    failure::{Usage, tell, tell_prose, usage},
+    failure::{Usage, tell, usage},
     output::{Output, counted},
 };
 use afdg_client::internal::Batches;
 use afdg_proto::pb::v1::{PublishRequest, PublishResponse, Record, RecordHeader};
-use afdg_text::{ByteLines, Splitting, TextError};
 use afdg_types::topics::{RECORD_BYTES_MAX, key_hash};
 use anyhow::Context;
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use std::{
     io::IsTerminal,
     time::{Duration, Instant},
 };
+use tokio::task::spawn_blocking;
 
 /// Age at which the number of partitions is looked up again, so that keys go where other producers send them.
 const PARTITIONS_AGE_MAX: Duration = Duration::from_secs(1);
@@ -28,8 +28,8 @@ const PARTITIONS_AGE_MAX: Duration = Duration::from_secs(1);
 #[command(after_help = r#"Each record is stored once, even if a server fails meanwhile. Records with the
 same key keep their order, and so do all records without a key.
 
-Standard input is text in UTF-8 or UTF-16. Byte-order marks, line ends and blank
-lines are dropped, and with --key-separator also lines of only separators.
+Standard input is UTF-8, or UTF-16 with a byte-order mark. Marks, line ends and
+blank lines are dropped, and with --key-separator also lines of only separators.
 
 Examples:
   afdg topic publish orders --key o1 '{"cents":500}'
@@ -108,14 +108,6 @@ pub async fn run(args: PublishArgs, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn unreadable(error: TextError) -> anyhow::Error {
-    match error {
-        TextError::Io(error) => anyhow::Error::new(error).context("can't read standard input"),
-        TextError::LineTooLong { .. } => Usage(format!("{error}, the maximum of a record")).into(),
-        _ => Usage(format!("standard input: {error}, or use --raw for binary records")).into(),
-    }
-}
-
 struct Publisher<'a> {
     args: &'a PublishArgs,
     client: Client,
@@ -149,31 +141,27 @@ impl Publisher<'_> {
         if std::io::stdin().is_terminal() {
             tell("Type one record per line. Ctrl-D ends the input.");
         }
-        let args = self.args;
-        let splitting = if args.raw { Splitting::Raw } else { Splitting::Records };
-        let mut lines = ByteLines::new(std::io::stdin(), RECORD_BYTES_MAX, splitting);
-        let mut screening = Screening::new(args.key_separator.as_deref());
-        let mut is_first = true;
+        let is_raw = self.args.raw;
+        let mut lines = spawn_blocking(move || Lines::open(std::io::stdin(), is_raw)).await??;
+        let mut screening = Screening::new(self.args.key_separator.as_deref());
         loop {
-            let mut next = lines.next_buffered();
-            if next.is_none() {
+            let next;
+            if lines.has_buffered_line() {
+                next = lines.next();
+            } else {
                 // The next line may take long, as with `tail -f`.
                 self.flush().await?;
-                (next, lines) = tokio::task::spawn_blocking(move || (lines.next(), lines)).await?;
+                (next, lines) = spawn_blocking(move || (lines.next(), lines)).await?;
             }
-            if std::mem::take(&mut is_first) && lines.has_guessed_utf16() {
-                tell_prose("note: standard input is read as UTF-16. Use --raw if its records are binary.");
+            if next.is_err() {
+                self.flush().await?;
             }
-            match next {
-                None => return Ok(()),
-                Some(Ok(line)) if args.raw || screening.admit(&line) => {
-                    self.push(&line.bytes, "line", line.number).await?;
-                }
-                Some(Ok(_)) => {}
-                Some(Err(error)) => {
-                    self.flush().await?;
-                    return Err(unreadable(error));
-                }
+            let Some(line) = next? else { return Ok(()) };
+            // `push` refuses a line that is too long, even a blank one.
+            let is_skipped = line.bytes.is_empty()
+                || (!is_raw && line.bytes.len() <= RECORD_BYTES_MAX && !screening.admit(&line));
+            if !is_skipped {
+                self.push(&line.bytes, "line", line.number).await?;
             }
         }
     }

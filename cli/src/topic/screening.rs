@@ -2,8 +2,8 @@
 //!
 //! A record is never changed on a guess, because scripts depend on its bytes.
 
+use super::lines::Line;
 use crate::failure::tell_prose;
-use afdg_text::{ByteLine, TextError};
 
 /// The separators of spreadsheets.
 const SEPARATORS: &[u8] = b",;\t";
@@ -29,10 +29,14 @@ impl<'a> Screening<'a> {
         Self { key_separator, told: Vec::new() }
     }
 
-    /// Returns `false` for a line that a spreadsheet has added: an empty row, or the name of the separator.
-    pub fn admit(&mut self, line: &ByteLine) -> bool {
-        let text = line.text();
-        if let (Ok(text), Some(separator)) = (&text, self.key_separator)
+    /// Returns `false` for a blank line, and for one that a spreadsheet has added: an empty row, or the name of the
+    /// separator.
+    pub fn admit(&mut self, line: &Line) -> bool {
+        if line.bytes.trim_ascii().is_empty() {
+            return false;
+        }
+        let text = str::from_utf8(&line.bytes).ok().filter(|text| !text.contains('\0'));
+        if let (Some(text), Some(separator)) = (text, self.key_separator)
             && (text.split(separator).all(|cell| cell.trim().is_empty())
                 || (line.number == 1 && text.strip_prefix("sep=") == Some(separator)))
         {
@@ -66,8 +70,8 @@ impl<'a> Screening<'a> {
         true
     }
 
-    fn doubt(&self, number: u64, text: Result<&str, TextError>) -> Option<Doubt> {
-        let Ok(text) = text else { return Some(Doubt::NotUtf8) };
+    fn doubt(&self, number: u64, text: Option<&str>) -> Option<Doubt> {
+        let Some(text) = text else { return Some(Doubt::NotUtf8) };
         let cells = text.strip_prefix("sep=").filter(|rest| number == 1 && rest.len() == 1).unwrap_or(text);
         if text.contains('\r') {
             Some(Doubt::CarriageReturn)

@@ -2,9 +2,9 @@
 //! otherwise it is the default. The origin is recorded.
 
 use crate::{SettingsError, error::settings_error};
-use afdg_text::TextError;
+use afdg_runtime::read_text;
 use serde::{Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, fmt::Display, path::Path, path::PathBuf};
+use std::{collections::BTreeMap, fmt::Display, fs::File, path::Path, path::PathBuf};
 
 /// Largest configuration file.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
@@ -220,12 +220,11 @@ impl<'a> Settings<'a> {
 /// Reads a TOML file. An error names the line. With `deny_unknown_fields` on `T`, unknown keys are errors.
 pub fn read_file<T: DeserializeOwned>(file: &Path) -> Result<T, SettingsError> {
     let name = file.display();
-    let opened = std::fs::File::open(file).map_err(TextError::from);
-    match opened.and_then(|opened| afdg_text::read(opened, FILE_BYTES_MAX)) {
-        Ok(text) => parse(&name.to_string(), &text),
-        Err(TextError::TooLarge { bytes_max }) => {
-            settings_error(format!("the configuration file {name} has more than {bytes_max} bytes"))
+    match File::open(file).and_then(read_text) {
+        Ok(text) if text.len() > FILE_BYTES_MAX => {
+            settings_error(format!("the configuration file {name} has more than {FILE_BYTES_MAX} bytes"))
         }
+        Ok(text) => parse(&name.to_string(), &text),
         Err(error) => settings_error(format!("the configuration file {name} can't be read: {error}")),
     }
 }

@@ -32,6 +32,7 @@ mod serve;
 mod serving;
 mod sets;
 mod tasks;
+mod text;
 mod thread_pool;
 mod tracer;
 
@@ -59,6 +60,7 @@ pub use serve::{cut_when, serve, serve_until_cut};
 pub use serving::{LentThread, ServingThreads};
 pub use sets::{next_of, poll_next_of};
 pub use tasks::{OnEnd, Tasks};
+pub use text::{TEXT_BYTES_MAX, read_text};
 pub use tracer::{Hop, Span, Tracer};
 
 use std::sync::Arc;

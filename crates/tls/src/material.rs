@@ -207,14 +207,14 @@ impl Files {
         let bytes = content.as_ref().map_err(|problem| self.error(name, problem))?;
         let bytes = bytes.as_deref().ok_or_else(|| self.error(name, "is missing"))?;
         // Comments may have any encoding, and a damaged byte must not hide the intact blocks.
-        let text = afdg_text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+        let (text, ..) = encoding_rs::UTF_8.decode(bytes);
         if bytes.starts_with(&[DER_SEQUENCE]) && !bytes.is_ascii() && !text.contains(BEGIN) {
             return Err(
                 self.error(name, "is in the binary format DER; convert it to PEM, for example with openssl")
             );
         }
         // Files that were joined have a mark each.
-        Ok(text.replace('\u{feff}', ""))
+        Ok(text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n"))
     }
 
     fn error(&self, name: &str, problem: impl ToString) -> TlsError {

@@ -34,6 +34,7 @@ fn parse(text: &str) -> (Names, Option<String>) {
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
         match line
             .split_once(char::is_whitespace)
+            .filter(|(name, _)| !name.contains(char::REPLACEMENT_CHARACTER))
             .and_then(|(name, hash)| Some((name, parse_hash(hash.trim())?)))
         {
             Some((name, hash)) => {
@@ -46,7 +47,7 @@ fn parse(text: &str) -> (Names, Option<String>) {
     let problem = invalid.split_first().map(|(first, others)| {
         let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
         format!(
-            "line {first}{more} is not a name and a SHA-256 hash of 64 hexadecimal digits; 'afdg token' creates such lines"
+            "line {first}{more} is not a name in UTF-8 and a SHA-256 hash of 64 hexadecimal digits; 'afdg token' creates such lines"
         )
     });
     (names, problem)
@@ -72,7 +73,9 @@ mod tests {
         assert_eq!(known.len(), 2);
         assert_eq!(known[&hash(b"s3cret")].name.as_ref(), "token:ci");
         assert_eq!(known[&hash(b"other")].name.as_ref(), "token:ops");
-        for bad in ["ci", "ci s3cret", &line[..line.len() - 1], &format!("{line}00")] {
+        for bad in
+            ["ci", "ci s3cret", &line[..line.len() - 1], &format!("{line}00"), &format!("Zo\u{FFFD}{line}")]
+        {
             let error = loaded(bad, true).err().unwrap().to_string();
             assert!(error.starts_with("tokens: line 1 ") && !error.contains("s3cret"), "{error}");
         }

@@ -14,6 +14,7 @@ use afdg_releases::{DeployKeys, Language, Manifest, Settings};
 use afdg_runtime::{
     FromFiles, Loaded, Reloads,
     handler_log::{ReleaseLog, ReleaseName},
+    read_text,
 };
 use afdg_types::apps::{Apps, Candidate, Release};
 use afdg_worker::{MemoryBudget, ReleaseSetup, WorkerOptions, WorkerStats, Workers};
@@ -21,6 +22,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,
+    fs::File,
     path::{Path, PathBuf},
     sync::{Arc, Weak},
     time::Duration,
@@ -56,7 +58,7 @@ impl Loader {
         reloads: &Reloads,
     ) -> Result<Self, SettingsError> {
         let (file, shown) = (settings.keys.clone(), settings.keys.display().to_string());
-        let read = move || afdg_text::read_file(&file).map_err(|error| error.to_string());
+        let read = move || File::open(&file).and_then(read_text).map_err(|error| error.to_string());
         let keys = FromFiles::open(reloads.register("deploy keys"), read, move |text, _| {
             let keys = text.clone().and_then(|text| DeployKeys::parse(&text));
             let value = keys.map_err(|why| SettingsError(format!("deploy_keys: {shown}: {why}")))?;

@@ -1,7 +1,8 @@
 //! Reads an app's secrets from the files `APP.NAME` in the node's folder for them.
 
 use afdg_releases::Settings;
-use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
+use afdg_runtime::read_text;
+use std::{collections::BTreeMap, fs::File, io::ErrorKind, path::PathBuf};
 
 /// Returns the app's `env` and its secrets. An error quotes no value.
 pub(super) async fn variables(
@@ -16,8 +17,8 @@ pub(super) async fn variables(
                     "the node lacks the secret {name}, which is the file {app}.{name} in its 'app_secrets'"
                 )
             };
-            let text =
-                afdg_text::read_file(folder.as_ref().ok_or_else(lacking)?.join(format!("{app}.{name}")));
+            let text = File::open(folder.as_ref().ok_or_else(lacking)?.join(format!("{app}.{name}")))
+                .and_then(read_text);
             let text = text.map_err(|error| match error.kind() {
                 ErrorKind::NotFound => lacking(),
                 _ => format!("the secret {name} can't be read: {error}"),

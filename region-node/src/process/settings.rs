@@ -9,6 +9,7 @@ use afdg_process::{
     TracesFile, environment, peer_token,
 };
 use afdg_replication::CheckpointPolicy;
+use afdg_runtime::read_text;
 use afdg_types::{Role, check_advertised, limits::NODE_NAME_BYTES_MAX};
 use serde::Deserialize;
 use std::{path::PathBuf, time::Duration};
@@ -180,7 +181,7 @@ fn zone(
 ) -> Result<String, SettingsError> {
     let zone = settings.value("zone", zone, Some(environment::ZONE), Some(String::new()))?;
     let file: Option<PathBuf> = settings.optional("zone_file", file, Some(environment::ZONE_FILE), None)?;
-    match file.filter(|_| zone.is_empty()).map(afdg_text::read_file) {
+    match file.filter(|_| zone.is_empty()).map(|file| std::fs::File::open(file).and_then(read_text)) {
         None => Ok(zone),
         Some(Ok(text)) => Ok(text.trim().to_owned()),
         Some(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => Ok(zone),

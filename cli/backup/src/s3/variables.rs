@@ -5,13 +5,14 @@
 
 use super::transport::Connector;
 use crate::{Error, location::unwrapped};
+use afdg_runtime::read_text;
 use http::{HeaderValue, Uri};
 use object_store::{
     Certificate, ClientConfigKey as Client, ClientOptions,
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum},
     signer::Url,
 };
-use std::{collections::HashMap, ffi::OsString};
+use std::{collections::HashMap, ffi::OsString, fs::File};
 
 /// The variable of AWS's tools for further certificate authorities. `object_store` does not read it.
 const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
@@ -184,7 +185,7 @@ impl Variables {
     /// only then, so a problem with it is part of the advice.
     fn authorities(&self) -> (Vec<Certificate>, String) {
         let read = |file| -> Result<_, Box<dyn std::error::Error>> {
-            Ok(Certificate::from_pem_bundle(afdg_text::read_file(file)?.as_bytes())?)
+            Ok(Certificate::from_pem_bundle(File::open(file).and_then(read_text)?.as_bytes())?)
         };
         match self.ca_bundle.as_ref().map(read).transpose() {
             Ok(found) => (

@@ -3,8 +3,12 @@
 use super::dependencies::{Lock, run};
 use crate::failure::{Usage, usage};
 use afdg_releases::Platform;
+use afdg_runtime::read_text;
 use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 use tokio::process::Command;
 
 const MANIFEST: &str = "package.json";
@@ -41,7 +45,7 @@ pub(super) async fn install(project: &Path, platform: &Platform, scratch: &Path)
     for entry in std::fs::read_dir(project.canonicalize()?)? {
         let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
         if name == MANIFEST || LOCK_FILES.iter().any(|file| name == *file) {
-            std::fs::write(scratch.join(name), afdg_text::read_file(path)?)?;
+            std::fs::write(scratch.join(name), File::open(path).and_then(read_text)?)?;
         } else if name != "node_modules" {
             // For `.npmrc`, and for packages that are files of the project.
             std::os::unix::fs::symlink(path, scratch.join(name))?;
@@ -66,7 +70,7 @@ pub(super) fn is_of_sdk(name: &str) -> bool {
 }
 
 fn read(project: &Path, file: &str) -> Result<Value, Usage> {
-    let text = afdg_text::read_file(project.join(file)).map_err(|error| error.to_string());
+    let text = File::open(project.join(file)).and_then(read_text).map_err(|error| error.to_string());
     let value = text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()));
     value.map_err(|why| Usage(format!("{file}: {why}")))
 }

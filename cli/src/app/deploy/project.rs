@@ -2,10 +2,12 @@
 
 use crate::{failure::usage, proto};
 use afdg_releases::{Language, Settings};
+use afdg_runtime::read_text;
 use afdg_worker::WorkerOptions;
 use futures::future::try_join_all;
 use std::{
     collections::BTreeSet,
+    fs::File,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
@@ -21,7 +23,7 @@ pub(super) struct Project {
 impl Project {
     pub fn read(folder: &Path) -> anyhow::Result<Self> {
         let file = folder.join(SETTINGS_FILE);
-        let text = match afdg_text::read_file(&file) {
+        let text = match File::open(&file).and_then(read_text) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return usage(format!(
                     "there is no {}; it needs the app's name and its files with agents, such as:\n  app = \"shop\"\n  files = [\"cart.py\"]",

@@ -3,7 +3,11 @@
 use super::dependencies::{Lock, run};
 use crate::failure::{Usage, tell_prose, usage};
 use afdg_releases::Platform;
-use std::path::{Path, PathBuf};
+use afdg_runtime::read_text;
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 use tokio::process::Command;
 
 const UV_LOCK: &str = "uv.lock";
@@ -37,7 +41,9 @@ pub(super) async fn lock(project: &Path) -> anyhow::Result<Option<Lock>> {
             ];
             run(Command::new("uv").args(export).current_dir(project), GET_UV).await?
         }
-        _ => afdg_text::read_file(project.join(file)).map_err(|error| Usage(format!("{file}: {error}")))?,
+        _ => File::open(project.join(file))
+            .and_then(read_text)
+            .map_err(|error| Usage(format!("{file}: {error}")))?,
     };
     Ok(without_sdk(file, &text)?)
 }

@@ -95,7 +95,8 @@ pub(super) fn small_content(path: &Path) -> Option<Vec<u8>> {
 /// private key under any name.
 pub(super) fn is_secret(path: &Path, key: &SigningKey) -> bool {
     let content = small_content(path).unwrap_or_default();
-    let text = afdg_text::decode_lossy(&content).unwrap_or_default();
+    // Without its zero bytes, a key in UTF-16 is found even if the file has no byte-order mark.
+    let text = String::from_utf8_lossy(&content).replace('\0', "");
     let has_extension =
         |extensions: &[&str]| path.extension().is_some_and(|end| extensions.iter().any(|one| end == *one));
     let labels =

@@ -62,7 +62,7 @@ async fn text_is_published_without_marks_and_line_ends(afdg: &Afdg) -> Result<()
         assert_eq!(published, (0, "published 2 records\n".to_owned()));
     }
     let (code, text) = with_input(afdg, "topic publish t", b"PK\x03\x04\x14\0\n").await?;
-    ensure!(code == 2 && text.contains("xlsx") && text.contains("--raw"), "{text}");
+    ensure!(code == 2 && text.contains("line 1 is not UTF-8 text") && text.contains("--raw"), "{text}");
     assert_eq!(new_records(afdg, "").await?, ["o1=a", "o1=b"].repeat(inputs.len()));
     Ok(())
 }

@@ -8,7 +8,8 @@
 
 use super::Collector;
 use crate::Settings;
-use std::{fmt::Display, ops::RangeInclusive, time::Duration};
+use afdg_runtime::read_text;
+use std::{fmt::Display, fs::File, ops::RangeInclusive, time::Duration};
 use tonic::{
     metadata::{AsciiMetadataKey, AsciiMetadataValue},
     transport::{Certificate, Identity},
@@ -47,7 +48,8 @@ impl ExportOptions {
     pub fn certificates(&self) -> Result<(Option<Certificate>, Option<Identity>), String> {
         let read = |file: &Option<Variable>| {
             let Some(Variable { name, value }) = file else { return Ok(None) };
-            afdg_text::read_file(value)
+            File::open(value)
+                .and_then(read_text)
                 .map(Some)
                 .map_err(|error| format!("the file in {name} can't be read: {error}"))
         };

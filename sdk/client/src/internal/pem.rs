@@ -28,7 +28,7 @@ fn read(file: &Path) -> Result<String, InvalidSetting> {
     let bytes = std::fs::read(file)
         .map_err(|error| InvalidSetting::Value(format!("can't read {}: {error}", file.display())))?;
     // The comments between the blocks may have any encoding.
-    let text = afdg_text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
     // Files that were joined have a mark each.
     Ok(text.replace('\u{feff}', ""))
 }
