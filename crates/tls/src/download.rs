@@ -1,35 +1,18 @@
 //! Downloads small documents over HTTP/1.1, such as key sets and schemas.
-//!
-//! Uses hyper directly, because every program that hosts agents compiles this crate, and has hyper already.
 
 use bytes::Bytes;
-use futures::TryFutureExt;
-use http::{HeaderMap, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::{
-    client::{
-        legacy::connect::{HttpConnector, proxy::Tunnel},
-        proxy::matcher::Matcher,
-    },
-    rt::TokioIo,
-};
-use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, pki_types::ServerName};
+use http::{HeaderMap, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Limited};
+use reqwest::{Body, Client, ClientBuilder, redirect::Policy};
+use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
 use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
-use tokio_rustls::TlsConnector;
-use tower::ServiceExt;
 
 /// Timeout of a whole download.
 const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum size of a document. The key sets of large providers have some 10 KiB.
 const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 
-type Failure = Box<dyn Error + Send + Sync>;
-
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{problem}")]
 pub struct DownloadError {
     problem: String,
@@ -37,57 +20,57 @@ pub struct DownloadError {
     pub body: Bytes,
 }
 
-pub struct Download {
-    roots: Arc<RootCertStore>,
-    proxies: Matcher,
+impl DownloadError {
+    fn of(error: &(dyn Error + 'static)) -> Self {
+        let causes = std::iter::successors(Some(error), |error| (*error).source());
+        Self { problem: causes.map(ToString::to_string).collect::<Vec<_>>().join(": "), body: Bytes::new() }
+    }
 }
 
+pub struct Download(Result<Client, DownloadError>);
+
 impl Download {
-    /// Prepares downloads from the server of `url`. Trusts the system's certificate authorities, and uses the proxy that the
-    /// environment names.
+    /// Prepares downloads from the server of `url`. Trusts the system's certificate authorities. For HTTPS to another
+    /// machine, uses the proxy that the environment names.
     pub fn new(url: &Uri) -> Self {
         let mut roots = RootCertStore::empty();
         if uses_tls(url) {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
-        Self { roots: Arc::new(roots), proxies: Matcher::from_env() }
+        let client = Client::builder();
+        Self::with(if uses_tls(url) && !is_loopback(url) { client } else { client.no_proxy() }, roots)
     }
 
     /// Returns the body of a response with the status 200. Follows no redirect, so that the URL alone decides whom to trust.
     pub async fn get(&self, url: &Uri, headers: HeaderMap) -> Result<Bytes, DownloadError> {
-        let problem =
-            match tokio::time::timeout(DOWNLOAD_TIME_MAX, Box::pin(self.try_get(url, headers))).await {
-                Ok(Ok(result)) => return result,
-                Ok(Err(failure)) => with_causes(&*failure),
-                Err(_) => format!("there is no complete response within {DOWNLOAD_TIME_MAX:?}"),
-            };
-        Err(DownloadError { problem, body: Bytes::new() })
+        let request = self.0.as_ref().map_err(Clone::clone)?.get(url.to_string()).headers(headers);
+        let response = request.send().await.map_err(|error| DownloadError::of(&error.without_url()))?;
+        let (head, body) = http::Response::<Body>::from(response).into_parts();
+        let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await.map(|body| body.to_bytes());
+        if head.status == StatusCode::OK {
+            return body.map_err(|error| DownloadError::of(&*error));
+        }
+        let location = head.headers.get(header::LOCATION);
+        let location =
+            location.map(|to| format!(", to {to:?}; redirects are not followed")).unwrap_or_default();
+        let problem = format!("the response has the status {}{location}", head.status);
+        Err(DownloadError { problem, body: body.unwrap_or_default() })
     }
 
-    async fn try_get(&self, url: &Uri, headers: HeaderMap) -> Result<Result<Bytes, DownloadError>, Failure> {
-        let socket = self.connect(url).await?;
-        if !uses_tls(url) {
-            return request(socket, url, headers).await;
-        }
-        let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(Arc::clone(&self.roots))
-            .with_no_client_auth();
-        let name = ServerName::try_from(host(url).to_owned())?;
-        request(TlsConnector::from(Arc::new(config)).connect(name, socket).await?, url, headers).await
-    }
-
-    async fn connect(&self, url: &Uri) -> Result<TcpStream, Failure> {
-        let mut connector = HttpConnector::new();
-        connector.enforce_http(false);
-        let Some(proxy) = self.proxies.intercept(url).filter(|_| uses_tls(url) && !is_loopback(url)) else {
-            return Ok(connector.oneshot(url.clone()).await?.into_inner());
-        };
-        let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
-        if let Some(credentials) = proxy.basic_auth() {
-            tunnel = tunnel.with_auth(credentials.clone());
-        }
-        Ok(tunnel.oneshot(url.clone()).await?.into_inner())
+    /// reqwest's own verifier fails on a system without authorities, and ignores `SSL_CERT_FILE` on macOS.
+    fn with(client: ClientBuilder, roots: RootCertStore) -> Self {
+        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions();
+        Self(tls.map_err(|error| DownloadError::of(&error)).and_then(|tls| {
+            client
+                .tls_backend_preconfigured(tls.with_root_certificates(roots).with_no_client_auth())
+                .user_agent("afdg")
+                .redirect(Policy::none())
+                .timeout(DOWNLOAD_TIME_MAX)
+                .pool_max_idle_per_host(0)
+                .build()
+                .map_err(|error| DownloadError::of(&error))
+        }))
     }
 }
 
@@ -100,41 +83,10 @@ fn uses_tls(url: &Uri) -> bool {
     url.scheme_str() == Some("https")
 }
 
-/// Returns the host, without the brackets of an IPv6 address.
-fn host(url: &Uri) -> &str {
-    url.host().unwrap_or_default().trim_matches(['[', ']'])
-}
-
 fn is_loopback(url: &Uri) -> bool {
-    host(url).parse().map_or(host(url).eq_ignore_ascii_case("localhost"), |ip: IpAddr| ip.is_loopback())
-}
-
-async fn request(
-    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    url: &Uri,
-    headers: HeaderMap,
-) -> Result<Result<Bytes, DownloadError>, Failure> {
-    let mut request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
-        .header(header::USER_AGENT, "afdg")
-        .body(Empty::<Bytes>::new())?;
-    request.headers_mut().extend(headers);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
-    let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection.map_err(drop)));
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await.map(|body| body.to_bytes());
-    if head.status == StatusCode::OK {
-        return Ok(Ok(body?));
-    }
-    let location = head.headers.get(header::LOCATION);
-    let location = location.map(|to| format!(", to {to:?}; redirects are not followed")).unwrap_or_default();
-    let problem = format!("the response has the status {}{location}", head.status);
-    Ok(Err(DownloadError { problem, body: body.unwrap_or_default() }))
-}
-
-fn with_causes(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |error| (*error).source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    // An IPv6 address is in brackets.
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host.parse().map_or(host.eq_ignore_ascii_case("localhost"), |ip: IpAddr| ip.is_loopback())
 }
 
 #[cfg(test)]
@@ -142,7 +94,7 @@ mod tests {
     use super::*;
     use rustls::{ServerConfig, pki_types::PrivateKeyDer};
     use tokio::{
-        io::{AsyncReadExt, AsyncWriteExt},
+        io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
         net::TcpListener,
     };
     use tokio_rustls::TlsAcceptor;
@@ -181,7 +133,10 @@ mod tests {
                 respond(&mut listener.accept().await.unwrap().0, &format!("HTTP/1.1 {response}")).await
             };
             let (head, content) = tokio::join!(serve, text(&download, &url));
-            assert!(head.starts_with("GET /keys?v=2 HTTP/1.1\r\nhost: 127.0.0.1:"), "{head}");
+            assert!(
+                head.starts_with("GET /keys?v=2 HTTP/1.1\r\n") && head.contains("host: 127.0.0.1:"),
+                "{head}"
+            );
             match expected {
                 Ok(body) => assert_eq!(content.as_deref(), Ok(body)),
                 Err(part) => assert!(content.as_ref().is_err_and(|text| text.contains(part)), "{content:?}"),
@@ -204,12 +159,11 @@ mod tests {
         {
             // The listener is both the proxy and the provider.
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let proxies =
-                Matcher::builder().https(format!("http://{}", listener.local_addr().unwrap())).build_lossy();
+            let proxy = reqwest::Proxy::https(format!("http://{}", listener.local_addr().unwrap())).unwrap();
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(is_trusted.then(|| own.cert.der().clone()));
-            let (download, url) =
-                (Download { roots: roots.into(), proxies }, format!("https://{host}/keys").parse().unwrap());
+            let download = Download::with(Client::builder().proxy(proxy), roots);
+            let url = format!("https://{host}/keys").parse().unwrap();
             let serve = async {
                 let mut socket = listener.accept().await.unwrap().0;
                 let head = respond(&mut socket, "HTTP/1.1 200 OK\r\n\r\n").await;
