@@ -171,7 +171,8 @@ fn recorded_by_pip(environment: &Path) -> Option<PathBuf> {
     let record = format!("site-packages/afdg-{VERSION}.dist-info/direct_url.json");
     let mut libraries = fs::read_dir(environment.join("lib")).ok()?.flatten();
     let record = libraries.find_map(|library| read_json(&library.path().join(&record)))?;
-    percent_decode(record["url"].as_str()?.strip_prefix("file://")?).map(PathBuf::from)
+    let path = percent_encoding::percent_decode_str(record["url"].as_str()?.strip_prefix("file://")?);
+    Some(path.decode_utf8().ok()?.into_owned().into())
 }
 
 /// Reads npm's hidden lock file, whose paths are relative to the project.
@@ -184,15 +185,4 @@ fn recorded_by_npm(package: &Path) -> Option<PathBuf> {
 
 fn read_json(file: &Path) -> Option<serde_json::Value> {
     serde_json::from_slice(&fs::read(file).ok()?).ok()
-}
-
-fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
 }

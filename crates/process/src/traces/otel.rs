@@ -4,11 +4,14 @@
 //! Platforms inject these variables into every process. So a value that can't be used causes a warning and never an
 //! error, and AFDG's own settings win. Warnings don't repeat endpoints or headers, which may contain secrets.
 //!
-//! The exporter's library reads `OTEL_EXPORTER_OTLP_COMPRESSION` by itself.
+//! The OpenTelemetry crates read only `OTEL_EXPORTER_OTLP_COMPRESSION` for us. They lack the variables for certificates
+//! and `OTEL_SDK_DISABLED`, don't decode attributes, lose the headers if the variable for traces is empty, allocate a
+//! queue of any size, and ignore an unusable value without a warning.
 
 use super::Collector;
 use crate::Settings;
 use afdg_runtime::read_text;
+use percent_encoding::percent_decode_str;
 use std::{fmt::Display, fs::File, ops::RangeInclusive, time::Duration};
 use tonic::{
     metadata::{AsciiMetadataKey, AsciiMetadataValue},
@@ -285,17 +288,7 @@ impl Otel<'_, '_> {
     }
 }
 
-/// Decodes percent-encoding. Returns a text that is not validly encoded, such as `50%`, as it is.
+/// Returns a text that is not validly percent-encoded, such as `50%`, as it is.
 fn decoded(text: &str) -> String {
-    let decode = || {
-        let mut parts = text.split('%');
-        let mut bytes = parts.next()?.as_bytes().to_vec();
-        for part in parts {
-            let (digits, rest) = part.split_at_checked(2).filter(|(digits, _)| !digits.starts_with('+'))?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            bytes.extend(rest.as_bytes());
-        }
-        String::from_utf8(bytes).ok()
-    };
-    decode().unwrap_or_else(|| text.to_owned())
+    percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), String::from)
 }
