@@ -2,6 +2,9 @@
 //!
 //! A worker starts in its file's folder, and libraries look for `.env` only there. So a `.env` in that folder is left to
 //! them, and the variables of one further up are passed to the worker.
+//!
+//! The crate `dotenvy` is not used: it would expand the `$b` in a password such as `a$b`, which the libraries of Python
+//! and Node keep.
 
 use afdg_runtime::read_text;
 use std::{collections::BTreeMap, fs::File, path::Path};
@@ -26,8 +29,6 @@ pub(crate) fn above(folder: &Path) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Reads lines of the form `NAME=value`, as python-dotenv does. Like it, skips all other lines.
-///
-/// The crate `dotenvy` would expand the `$b` in a password such as `a$b`.
 fn parse(mut rest: &str, variable: impl Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     while !rest.is_empty() {

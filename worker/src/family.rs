@@ -1,5 +1,6 @@
 //! The processes that a worker has started, as Linux shows them in `/proc`. On other systems, none are found.
 
+use procfs_core::{FromRead, process::Stat};
 use rustix::process::{Pid, Signal, WaitOptions};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,32 +19,6 @@ pub(crate) struct Family {
     strangers: BTreeSet<i32>,
 }
 
-/// The fields of `/proc/PID/stat` that relate a process to others.
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    pid: i32,
-    is_zombie: bool,
-    parent: i32,
-    group: i32,
-    session: i32,
-    started: u64,
-}
-
-impl Stat {
-    fn read(pid: i32) -> Option<Self> {
-        Self::parse(pid, &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
-    }
-
-    fn parse(pid: i32, text: &str) -> Option<Self> {
-        // The program's name comes first, and may contain any character.
-        let mut fields = text.rsplit_once(')')?.1.split_whitespace();
-        let is_zombie = fields.next()? == "Z";
-        let mut number = || fields.next()?.parse().ok();
-        let (parent, group, session) = (number()?, number()?, number()?);
-        Some(Self { pid, is_zombie, parent, group, session, started: fields.nth(15)?.parse().ok()? })
-    }
-}
-
 impl Family {
     pub fn new(worker: u32, group: u32) -> Self {
         Self { worker: worker.cast_signed(), group: group.cast_signed(), ..Self::default() }
@@ -56,31 +31,31 @@ impl Family {
             entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
         self.strangers.retain(|pid| all.contains(pid));
         let others = all.difference(&self.strangers).filter(|pid| ![self.worker, self.group].contains(pid));
-        let others: Vec<Stat> = others.filter_map(|pid| Stat::read(*pid)).collect();
+        let others: Vec<Stat> = others.filter_map(|pid| stat(*pid)).collect();
         self.members
-            .retain(|pid, started| others.iter().any(|one| (one.pid, one.started) == (*pid, *started)));
+            .retain(|pid, started| others.iter().any(|one| (one.pid, one.starttime) == (*pid, *started)));
         while let Some(new) =
             others.iter().find(|one| !self.members.contains_key(&one.pid) && self.is_related(one))
         {
-            self.members.insert(new.pid, new.started);
+            self.members.insert(new.pid, new.starttime);
         }
         let node = rustix::process::getpid().as_raw_nonzero().get();
-        let session = Stat::read(node).map(|own| own.session);
+        let session = stat(node).map(|own| own.session);
         for one in &others {
             let is_member = self.members.contains_key(&one.pid);
             // As the first process of a container, the node inherits all orphans. It starts no session itself, and tokio
             // waits for the children that it does start.
-            if one.parent == node && one.is_zombie && (is_member || Some(one.session) != session) {
+            if one.ppid == node && one.state == 'Z' && (is_member || Some(one.session) != session) {
                 let _ = Pid::from_raw(one.pid)
                     .map(|pid| rustix::process::waitpid(Some(pid), WaitOptions::NOHANG));
-            } else if one.parent != node && !is_member {
+            } else if one.ppid != node && !is_member {
                 self.strangers.insert(one.pid);
             }
         }
     }
 
     fn is_related(&self, one: &Stat) -> bool {
-        one.group == self.group || one.parent == self.worker || self.members.contains_key(&one.parent)
+        one.pgrp == self.group || one.ppid == self.worker || self.members.contains_key(&one.ppid)
     }
 
     /// Returns the memory of the worker and the members, in which a page that they share counts once. Returns 0 without
@@ -108,11 +83,15 @@ impl Family {
     /// Kills the members that the last update has found.
     pub fn kill(&self) {
         let is_same =
-            |(pid, started): &(&i32, &u64)| Stat::read(**pid).is_some_and(|now| now.started == **started);
+            |(pid, started): &(&i32, &u64)| stat(**pid).is_some_and(|now| now.starttime == **started);
         for pid in self.members.iter().filter(is_same).filter_map(|(pid, _)| Pid::from_raw(*pid)) {
             let _ = rustix::process::kill_process(pid, Signal::KILL);
         }
     }
+}
+
+fn stat(pid: i32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
 /// Omits the pages of files, such as a model that all workers map. They can be shared and reclaimed.
@@ -121,25 +100,12 @@ fn resident_bytes(pid: i32) -> u64 {
 }
 
 /// Returns the sum of these fields of a file, or `None` if it has neither.
+///
+/// `procfs_core` can't read the status of a process whose name is not UTF-8, which would then escape the memory limit.
 fn bytes_in(file: &str, fields: [&str; 2]) -> Option<u64> {
     let content = fs::read(file).ok()?;
     let text = String::from_utf8_lossy(&content);
     let sizes = text.lines().filter_map(|line| fields.iter().find_map(|field| line.strip_prefix(field)));
     let kib = sizes.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok());
     kib.reduce(|sum, size| sum + size).map(|sum| sum << 10)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_may_look_like_other_fields() {
-        let expected = Stat { pid: 9, is_zombie: true, parent: 1, group: 7, session: 3, started: 777 };
-        assert_eq!(
-            Stat::parse(9, "9 (a) S 4 4 4 (b) Z 1 7 3 0 -1 4194304 84 0 0 0 0 0 0 0 20 0 1 0 777 5713920"),
-            Some(expected)
-        );
-        assert_eq!(Stat::parse(9, ""), None);
-    }
 }
