@@ -2,6 +2,7 @@
 
 use data_encoding::BASE64;
 use http::{HeaderMap, HeaderValue, Uri, header};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::{fmt, str::FromStr};
 
 /// An HTTP or HTTPS URL. Its user and password are sent by basic authentication, and never shown.
@@ -37,8 +38,10 @@ impl FromStr for Address {
         if base.host().is_none_or(str::is_empty) || base.query().is_some() || rest.contains(',') {
             return Err(InvalidAddress);
         }
-        let basic =
-            |credentials| HeaderValue::try_from(format!("Basic {}", BASE64.encode(&unescaped(credentials))));
+        let basic = |credentials| {
+            let credentials = Vec::from_iter(percent_decode_str(credentials));
+            HeaderValue::try_from(format!("Basic {}", BASE64.encode(&credentials)))
+        };
         Ok(Self { base, authorization: credentials.map(basic).transpose().map_err(|_| InvalidAddress)? })
     }
 }
@@ -51,23 +54,8 @@ impl fmt::Display for Address {
 
 /// Escapes a part of a path.
 pub(crate) fn escaped(text: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escape).collect()
-}
-
-fn unescaped(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
-            None => bytes.extend(std::iter::once(b'%').chain(part.bytes())),
-        }
-    }
-    bytes
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]
