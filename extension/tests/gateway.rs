@@ -6,10 +6,7 @@
 use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, HttpConfig, Running};
 use afdg_proto::{
     pb::{
-        admin::{
-            GetActivityRequest, InspectAgentRequest, ListAgentsRequest, SearchAgentsRequest,
-            agents_client::AgentsClient,
-        },
+        admin::{InspectAgentRequest, ListAgentsRequest, agents_client::AgentsClient},
         internal::{
             AnnounceRequest, AnnounceResponse, ChangeAppRequest, ChangeAppResponse, ChangeDefinitionsRequest,
             ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
@@ -527,16 +524,6 @@ async fn reflection_tells_of_the_agent_types() {
     assert!(files.file_descriptor_proto.len() >= 2);
     let MessageResponse::ErrorResponse(error) = &responses[2] else { panic!() };
     assert_eq!(error.error_code, Code::NotFound as i32);
-}
-
-#[tokio::test]
-async fn regions_on_older_nodes_are_reported_and_yield_no_agents() {
-    let grid = grid().await;
-    let mut client = AgentsClient::new(grid.channel.clone());
-    let found = client.get_activity(GetActivityRequest::default()).await.unwrap().into_inner();
-    assert_eq!((found.silent_regions, found.outdated_regions), (vec![1], vec![1]));
-    let found = client.search_agents(SearchAgentsRequest::default()).await.unwrap().into_inner();
-    assert_eq!((found.agents, found.silent_regions, found.outdated_regions), (vec![], vec![1], vec![1]));
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ impl Catalog {
         );
     }
 
-    /// Applies all commands that the state requires at `at_ms`, and returns their descriptions.
+    /// Applies all commands that the state requires at `at_ms`, and describes all but the raise to the floor.
     fn go(&self, at_ms: u64) -> Vec<String> {
         let mut done = Vec::new();
         loop {
@@ -85,12 +85,15 @@ impl Catalog {
             let next = next
                 .or_else(|| next_format(&state, &self.view, FORMAT_VERSION, now, PATIENCE.dead_after, at_ms));
             let Some(command) = next else { return done };
+            if matches!(command, Command::RaiseFormat(_)) {
+                self.log.apply(command);
+                continue;
+            }
             let text = match &command {
                 Command::FormCluster(_) => "form".to_owned(),
                 Command::RegisterNode(_) => "register".to_owned(),
                 Command::SetNodeState(set) => format!("{} {} -> {}", set.node, set.from, set.to),
                 Command::PlaceRegions(_) => "place".to_owned(),
-                Command::RaiseFormat(_) => "raise".to_owned(),
                 Command::RegionReady(ready) => format!("ready {}", ready.region),
                 Command::StartMove(start) => {
                     let from = start.from.map_or_else(|| "-".to_owned(), |from| from.to_string());
@@ -122,7 +125,7 @@ fn a_cluster_comes_up_step_by_step() {
     let mut catalog = Catalog::new();
     assert_eq!(catalog.go(0), ["form"]);
     catalog.register("a");
-    assert_eq!(catalog.go(10), ["raise"]);
+    assert!(catalog.go(10).is_empty());
     catalog.register("b");
     assert_eq!(catalog.go(20), ["place"]);
     catalog.hear(1, 25, &[1]);
@@ -134,6 +137,24 @@ fn a_cluster_comes_up_step_by_step() {
     catalog.hear(2, 40, &[2]);
     assert_eq!(catalog.go(40), ["ready 2"]);
     assert!(catalog.log.state.borrow().is_ready());
+}
+
+#[test]
+fn no_region_is_placed_below_the_floor() {
+    let mut catalog = Catalog::new();
+    catalog.go(0);
+    catalog.register("a");
+    catalog.register("b");
+    // The leader waits for the program of another catalog server.
+    for server in [1, 2] {
+        catalog.log.apply(Command::PutServer(PutServer {
+            server,
+            address: format!("c{server}:1"),
+            at_ms: 1,
+        }));
+    }
+    assert!(catalog.go(10).is_empty());
+    assert!(catalog.log.state.borrow().is_below_floor());
 }
 
 #[test]
@@ -150,7 +171,7 @@ fn the_first_placement_does_not_count_a_drained_node() {
         reason,
         at_ms: 2,
     }));
-    assert_eq!(catalog.go(10), ["raise"]);
+    assert!(catalog.go(10).is_empty());
     catalog.register("c");
     assert_eq!(catalog.go(20), ["place"]);
 }

@@ -14,7 +14,10 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_types::{CallError, ClusterId, NodeId, limits::FORMAT_VERSION};
+use afdg_types::{
+    CallError, ClusterId, NodeId,
+    limits::{FORMAT_VERSION, FORMAT_VERSION_MIN},
+};
 use futures::StreamExt;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -73,6 +76,14 @@ impl Fixture {
         self.log.apply(Command::FormCluster(FormCluster { cluster, regions, replicas, at_ms: 1 }));
     }
 
+    /// Forms a cluster with the node `a`, and raises it to the floor.
+    async fn form_at_floor(&self) {
+        self.form();
+        self.register_with("a", "ia", FORMAT_VERSION_MIN).await.unwrap();
+        let raise = afdg_catalog_machine::RaiseFormat { version: FORMAT_VERSION_MIN, at_ms: 1 };
+        assert!(matches!(self.log.apply(Command::RaiseFormat(raise)), Outcome::Done(_)));
+    }
+
     fn place(&self) {
         let place = Command::PlaceRegions(PlaceRegions { nodes_min: 1, at_ms: 1 });
         assert!(matches!(self.log.apply(place), Outcome::Done(_)));
@@ -126,7 +137,7 @@ impl Fixture {
     async fn watch(
         &self,
     ) -> impl futures::Stream<Item = Result<internal::RoutingTable, Status>> + Unpin + use<> {
-        self.nodes.watch(Request::new(internal::WatchRequest::default())).await.unwrap().into_inner()
+        self.nodes.watch(watcher(FORMAT_VERSION)).await.unwrap().into_inner()
     }
 }
 
@@ -275,8 +286,7 @@ async fn operators_see_what_nodes_report() {
 #[tokio::test]
 async fn an_admin_action_is_recorded_before_it_is_tried() {
     let f = fixture();
-    f.form();
-    f.register("a", "ia").await.unwrap();
+    f.form_at_floor().await;
     f.place();
     let transfer = |actor: &str, region| {
         let (actor, reason) = (actor.to_owned(), "a test".to_owned());
@@ -359,7 +369,7 @@ async fn a_server_that_can_not_join_is_told_why_and_so_are_operators() {
 #[tokio::test]
 async fn a_command_of_many_requests_has_one_record_that_hides_nothing() {
     let f = fixture();
-    f.form();
+    f.form_at_floor().await;
     let delete = async |actor: &str, id| {
         let request = internal::RecordActionRequest {
             actor: actor.to_owned(),
@@ -393,6 +403,16 @@ async fn a_command_of_many_requests_has_one_record_that_hides_nothing() {
     assert!(records[3].contains("exceeds its 101000"), "{records:?}");
 }
 
+fn watcher(format_version: u32) -> Request<internal::WatchRequest> {
+    Request::new(internal::WatchRequest { format_version, ..Default::default() })
+}
+
+#[tokio::test]
+async fn a_program_below_the_floor_gets_no_routes() {
+    let refused = fixture().nodes.watch(watcher(FORMAT_VERSION_MIN - 1)).await;
+    assert_eq!(refused.err().map(grid_error).unwrap().reason, Reason::WrongCluster);
+}
+
 #[tokio::test]
 async fn watchers_are_counted() {
     let f = fixture();
@@ -400,7 +420,7 @@ async fn watchers_are_counted() {
     for _ in 0..1_024 {
         streams.push(f.watch().await);
     }
-    let refused = f.nodes.watch(Request::new(internal::WatchRequest::default())).await;
+    let refused = f.nodes.watch(watcher(FORMAT_VERSION)).await;
     assert_eq!(refused.err().map(grid_error).unwrap().reason, Reason::Overloaded);
     streams.pop();
     drop(f.watch().await);
@@ -409,7 +429,7 @@ async fn watchers_are_counted() {
 #[tokio::test]
 async fn nodes_can_be_rolled_back_until_an_operator_upgrades_the_cluster() {
     let f = fixture();
-    f.form();
+    f.form_at_floor().await;
     let upgrade = async |dry_run| {
         let request = admin::UpgradeClusterRequest { dry_run, actor: "ann".into(), reason: "why".into() };
         let response = f.cluster.upgrade_cluster(Request::new(request)).await.map_err(grid_error);
@@ -420,19 +440,24 @@ async fn nodes_can_be_rolled_back_until_an_operator_upgrades_the_cluster() {
         f.soft.announced(f.log.lead.borrow().term, announced, 0, None, tokio::time::Instant::now());
     };
     f.register_with("a", "ia", FORMAT_VERSION).await.unwrap();
-    f.register_with("a", "ia", 1).await.unwrap();
-    announce(2, 1);
+    f.register_with("a", "ia", FORMAT_VERSION_MIN).await.unwrap();
+    announce(2, FORMAT_VERSION_MIN);
     let error = upgrade(false).await.unwrap_err().message;
-    assert!(error.ends_with("catalog server 2 has 1, catalog server 3 does not respond, a has 1"), "{error}");
+    let end =
+        format!("2 has {FORMAT_VERSION_MIN}, catalog server 3 does not respond, a has {FORMAT_VERSION_MIN}");
+    assert!(error.ends_with(&end), "{error}");
 
     f.register_with("a", "ia", FORMAT_VERSION).await.unwrap();
     announce(2, FORMAT_VERSION);
     announce(3, FORMAT_VERSION);
     assert_eq!(
         [upgrade(true).await, upgrade(false).await, upgrade(false).await],
-        [Ok(1), Ok(1), Ok(FORMAT_VERSION)]
+        [Ok(FORMAT_VERSION_MIN), Ok(FORMAT_VERSION_MIN), Ok(FORMAT_VERSION)]
     );
-    assert_eq!(f.register_with("a", "ia", 1).await.unwrap_err().reason, Reason::WrongCluster);
+    assert_eq!(
+        f.register_with("a", "ia", FORMAT_VERSION_MIN).await.unwrap_err().reason,
+        Reason::WrongCluster
+    );
     let audit = f
         .cluster
         .list_audit(Request::new(admin::ListAuditRequest { limit: 9, ..Default::default() }))

@@ -29,6 +29,13 @@ impl Test {
             vec![TypeShape { name: "test.v1.Agent".into(), hosted: true, version: 1, methods, ..shape }];
         let messages = vec![MessageShape::default(); 2];
         let hello = Hello { protocol: PROTOCOL, sdk: "test".into(), messages, types, has_stop_hooks: false };
+        #[derive(serde::Serialize)]
+        struct Sent {
+            #[serde(flatten)]
+            hello: Hello,
+            overlaps: bool,
+        }
+        let hello = Sent { hello, overlaps: true };
         let (stream, other) = tokio::io::duplex(1 << 16);
         let (input, output) = tokio::io::split(other);
         let served = tokio::spawn(serve(input, output, TestOptions::default()));
@@ -135,7 +142,7 @@ async fn a_wait_in_a_nested_call_holds_both_runs_until_its_time() {
     // This command waits for the previous one.
     test.command("result", 1, |out| out.unsigned(0)).await;
     for run in [2, 1] {
-        test.expect(&format!(r#"["results",{run},[[true,"#)).await;
+        test.expect(&format!(r#"["results",{run},[],"#)).await;
         test.end(run).await;
     }
     test.expect(r#"["reply",[true,null]]"#).await;
@@ -154,7 +161,7 @@ async fn a_releasing_wait_drops_its_run_before_the_reply_and_continues_in_a_new_
     test.command("advance", 1, |out| out.unsigned(5_000)).await;
     test.expect(r#"["start",2,"#).await;
     test.ask(2, sleep).await;
-    test.expect(r#"["results",2,[[true,null]],[1704067201000,"#).await;
+    test.expect(r#"["results",2,[],[1704067201000,"#).await;
     test.end(2).await;
     test.expect(r#"["reply",[true,null]]"#).await;
 }

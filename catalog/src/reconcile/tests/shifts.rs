@@ -53,7 +53,7 @@ fn a_default_cluster_has_one_region_per_node() {
     catalog.go(0);
     catalog.register("a");
     catalog.register("b");
-    assert_eq!(catalog.go(0), ["raise", "place per node"]);
+    assert_eq!(catalog.go(0), ["place per node"]);
     let state = catalog.state();
     assert_eq!((state.regions.len(), state.cluster.as_ref().unwrap().regions_wanted), (2, 64));
 }

@@ -18,9 +18,6 @@ use std::{
 };
 use tonic::{Code, Status};
 
-/// A part of the error of a region node that does not know [`ImportMode::Check`].
-const CHECK_UNKNOWN: &str = "an import can't be decoded";
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Imported {
     pub agents: u64,
@@ -177,24 +174,14 @@ struct Checks {
 impl Checks {
     /// Returns `false` if further requests are pointless.
     async fn send(&mut self, grid: &Grid) -> Result<bool, Error> {
-        const OLDER: &str = "the grid has servers of an older version";
-        // Without a reason, an older extension refuses the request instead of recording an import in the audit log.
-        let mut failures = match self.batch.send(grid, ImportAgentsRequest::default()).await {
+        let failures = match self.batch.send(grid, ImportAgentsRequest::default()).await {
             Ok(failures) => failures,
-            Err(status) => {
-                self.skipped = Some(match status.code() {
-                    Code::InvalidArgument => OLDER,
-                    Code::PermissionDenied => "that needs the permission to administer the cluster",
-                    _ => return Err(to_call_error(&status).into()),
-                });
+            Err(status) if status.code() == Code::PermissionDenied => {
+                self.skipped = Some("that needs the permission to administer the cluster");
                 return Ok(false);
             }
+            Err(status) => return Err(to_call_error(&status).into()),
         };
-        failures.retain(|_, error| {
-            let is_unchecked = error.contains(CHECK_UNKNOWN);
-            self.skipped = self.skipped.or(is_unchecked.then_some(OLDER));
-            !is_unchecked
-        });
         let lines = std::mem::take(&mut self.lines);
         let Some((line, agent, error)) =
             failures.iter().filter_map(|(agent, error)| Some((*lines.get(agent)?, agent, error))).min()

@@ -6,8 +6,10 @@
 //! | --- | --- |
 //! | `variables` | reads and checks the `AWS_*` variables, without any request |
 //! | `transport` | sends one request, with time limits that suit slow links |
+//! | `earlier` | finds backups under the prefix of earlier releases |
 //! | `failure` | explains a failed request, without secrets |
 
+mod earlier;
 mod failure;
 #[cfg(test)]
 mod tests;
@@ -17,8 +19,8 @@ mod variables;
 pub(crate) use failure::Failure;
 pub(crate) use variables::Variables;
 
-use crate::{Error, location::Prefix, repository::MANIFESTS};
-use futures::{FutureExt, TryStreamExt, future::BoxFuture};
+use crate::{Error, location::Prefix};
+use futures::{FutureExt, future::BoxFuture};
 use object_store::{ObjectStore, PutMode, PutPayload, aws::AmazonS3, path::Path, prefix::PrefixStore};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::OnceCell;
@@ -87,21 +89,5 @@ impl Bucket {
     async fn objects_of(&self, client: &AmazonS3) -> Result<PrefixStore<AmazonS3>, Error> {
         let prefix = self.prefix_in_use.get_or_try_init(|| self.choose_prefix()).await?;
         Ok(PrefixStore::new(client.clone(), prefix.clone()))
-    }
-
-    /// Returns the encoded prefix if an earlier program has stored backups there.
-    async fn choose_prefix(&self) -> Result<Path, Error> {
-        let Prefix { literal, encoded } = &self.prefix;
-        if literal == encoded {
-            return Ok(literal.clone());
-        }
-        let mut manifests = self.client.list(Some(&encoded.clone().join(MANIFESTS)));
-        match manifests.try_next().await.map_err(Error::from) {
-            Ok(Some(_)) => Ok(encoded.clone()),
-            Ok(None) => Ok(literal.clone()),
-            // A policy may allow only the literal prefix.
-            Err(error) if Failure::of(&error).is_some_and(Failure::is_denial) => Ok(literal.clone()),
-            Err(error) => Err(error),
-        }
     }
 }

@@ -40,7 +40,7 @@ async fn a_region_is_split_and_merged_and_the_grid_restarts_in_between() -> Resu
     for account in 0..ACCOUNTS {
         afdg.well(&["call", &format!("bank.v1.Account/{account}"), "Deposit", r#"{"cents":500}"#]).await?;
     }
-    // A new cluster needs a moment to reach the format version of shifts.
+    // A new cluster needs a moment to reach the floor.
     let plan = eventually(async || afdg.json_value(&words("region split 1 --dry-run")).await).await?;
     ensure!(plan["new_region"] == 2 && plan["shifts"][0]["phase"] == "planned", "{plan}");
     for (line, code, part) in [

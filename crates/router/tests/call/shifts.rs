@@ -158,9 +158,10 @@ async fn answers_cover_each_slot_once_wherever_the_shifted_ones_are() {
 }
 
 #[tokio::test]
-async fn an_earlier_node_covers_its_routed_slots_and_a_region_without_slots_is_not_asked() {
+async fn a_region_without_slots_is_not_asked() {
     let cluster = shifting(false).await;
-    let ask = |_, _, _, _| ready(Ok(FindMessageResponse::default()));
+    let covered = || Some(Coverage { slots: slots_to_wire(&SlotSet::all()) });
+    let ask = |_, _, _, _| ready(Ok(FindMessageResponse { covered: covered(), ..Default::default() }));
     let parts = ask_slots(&cluster.router, &SlotSet::all(), far, &ask).map(|part| (part.region, part.slots));
     assert_eq!(parts.collect::<Vec<_>>().await, [(SOURCE, SlotSet::all())]);
 }

@@ -34,12 +34,3 @@ async fn a_watch_is_no_message_in_flight_and_leaves_a_silent_leader_when_the_rou
     assert_eq!(cluster.received(), [1, 0, 1]);
     assert_eq!(cluster.nodes[2].received()[0].purpose, Some(forwarded::Purpose::Watch(Watch { seen: 7 })));
 }
-
-#[tokio::test]
-async fn an_earlier_node_refuses_a_watch_as_an_unknown_method() {
-    let cluster = cluster(&[silent, silent]).await;
-    cluster.nodes[0].answer(refuse(Reason::OutcomeUnknown, 0));
-    cluster.nodes[1].answer(refuse(Reason::UnknownMethod, 0));
-    assert_eq!(watch(&cluster).await.unwrap_err().reason(), "UNKNOWN_METHOD");
-    assert_eq!(cluster.nodes[1].received()[0].method, "$watch");
-}

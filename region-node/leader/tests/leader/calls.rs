@@ -140,7 +140,7 @@ fn a_turn_that_has_called_others_gets_stuck_instead_of_failing() {
         ask a 1 b
         answer a 1 0
         end a 1 panic
-        > propose stuck a 1
+        > propose release version; stuck a 1
         commit
         > reply c1 TURN_STUCK
         call a 1 c2

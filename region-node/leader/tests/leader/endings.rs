@@ -56,12 +56,12 @@ fn a_final_refusal_after_a_wait_deletes_the_promise() {
         wait 1000
         > start a 1
         end a 1 passed final
-        > propose turn a 1 NO
+        > propose finished 1; turn a 1 NO
         commit
         timeline a
         > [Turn() ok, Wait(own x) ok, Turn() NO]
         complete a 1 c2 good
-        > propose complete nothing
+        > propose note completion 1; complete nothing
         ",
     );
 }
@@ -93,7 +93,7 @@ fn the_caller_of_a_resumed_handler_hears_of_a_hopeless_turn_at_once() {
         wait 1000
         > start a 1
         end a 1 passed hopeless
-        > propose fail a 1, given up
+        > propose finished 1; fail a 1, given up
         commit
         > reply c2 TURN_ABANDONED
         ",

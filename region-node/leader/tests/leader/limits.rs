@@ -109,7 +109,7 @@ fn a_handler_that_has_begun_is_finished_however_late_it_resumes() {
         resume
         > start a 1
         end a 1 passed
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         ",
     );
 }

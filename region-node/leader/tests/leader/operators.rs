@@ -318,7 +318,7 @@ fn a_deleted_agents_messages_to_itself_are_cancelled() {
         > reply c4 accepted
         end a 1 delete
         > start a 4
-        > propose turn a 1 ok; turn a 2 MESSAGE_CANCELLED; turn a 3 MESSAGE_CANCELLED
+        > propose turn a 1 ok; forget finished; turn a 2 MESSAGE_CANCELLED; turn a 3 MESSAGE_CANCELLED
         commit
         > reply c1 ok
         commit

@@ -13,7 +13,7 @@ fn a_completion_before_the_suspension_makes_the_message_due_at_once() {
         complete a 1 c2 good
         > check payment
         checked ok
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         > reply c2 accepted
         > wake turn 1
@@ -33,13 +33,13 @@ fn a_completion_wakes_a_message_whose_suspension_is_not_committed() {
         end a 1 wait:0:1000:own:x
         > propose suspend a 1
         complete a 1 c2 reject
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         commit
         > reply c2 accepted
         > start a 1
         end a 1 passed
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         commit
         wait 1000
         ",
@@ -58,8 +58,10 @@ fn a_wrong_value_leaves_the_promise_open_even_for_a_value_that_arrives_during_it
         checked wrong
         > reply c2 REQUEST_MALFORMED
         > check payment
+        > propose note completion 1
         checked ok
-        > propose complete a 1
+        > propose note completion 1; complete a 1
+        commit
         commit
         > reply c3 accepted
         > reply c4 accepted
@@ -85,6 +87,7 @@ fn a_new_leader_checks_a_value_again() {
         > check payment
         checked wrong
         > reply c2 REQUEST_MALFORMED
+        > propose note completion 1
         ",
     );
 }
@@ -100,7 +103,7 @@ fn a_value_that_arrives_before_its_promise_exists_is_never_stored() {
         create a 1 payment
         > propose step a 1 $promise 0
         complete a 1 c2 wrong
-        > propose complete nothing
+        > propose note completion 1; complete nothing
         commit
         > recorded
         commit
@@ -133,7 +136,7 @@ fn a_promise_without_a_label_is_not_checked() {
         timeline a
         > [Turn() ok, Wait(promise 0) open]
         complete a 1 c2 any
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         > reply c2 accepted
         > start a 1
@@ -151,7 +154,7 @@ fn a_completion_that_follows_the_close_in_the_log_is_refused() {
         complete a 1 c2 good
         > check payment
         checked ok
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         > recorded
         commit
@@ -185,12 +188,12 @@ fn a_promise_can_be_awaited_again_after_a_timeout() {
         commit
         lead
         complete a 1 c2 reject
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         > reply c2 accepted
         > start a 1
         end a 1 passed
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         commit
         timeline a
         > [Turn() ok, Wait(own x) ok, Turn() ok, Wait(own) ok, Turn() ok]

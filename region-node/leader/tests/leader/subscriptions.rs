@@ -288,7 +288,7 @@ fn cancelled_and_expired_records_are_dead_letters_and_no_longer_pending() {
         > operator true
         wait 10001
         end a r0 delete
-        > propose turn a r0 ok; fail a r2, given up
+        > propose turn a r0 ok; forget finished; fail a r2, given up
         commit
         pending
         > pending 0

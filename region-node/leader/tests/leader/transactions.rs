@@ -244,7 +244,7 @@ fn a_deletion_ends_the_sends_of_earlier_parts_to_their_agent() {
         &["join p 1 c1 x5\nend p 1 send:p send:q\ncommit\njoin p 2 c2 x5\nend p 2 delete\ncommit"],
         "
         tell p x5 c3 c1,c2
-        > propose resolve p 2 (p +send) (p)
+        > propose resolve p 2 (p +send) (p); forget finished
         ",
     );
 }

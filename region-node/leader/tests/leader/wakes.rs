@@ -44,7 +44,7 @@ fn only_the_awaited_name_of_the_same_agent_wakes_a_message() {
         > reply c4 ok
         > start a 1
         end a 1 passed set:x
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         commit
         wait 1000
         ",
@@ -115,7 +115,7 @@ fn a_message_that_is_woken_while_its_row_is_read_gets_one_turn() {
         rows
         > start a 1
         end a 1 passed
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         wait 1000
         ",
     );
@@ -135,7 +135,7 @@ fn a_wake_up_that_is_applied_after_the_deadline_leaves_the_running_turn_alone() 
         commit
         > reply c2 ok
         end a 1 passed
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         wait 1000
         ",
     );
@@ -163,7 +163,7 @@ fn neither_a_name_nor_a_completion_ends_a_backoff() {
         end a 3 set:x
         > propose turn a 3 ok
         complete a 1 c4 reject
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         > reply c3 ok
         commit
@@ -183,14 +183,14 @@ fn a_deletion_ends_a_waiting_message_instead_of_waking_it() {
         call a 2 c2
         > start a 2
         end a 2 delete set:x
-        > propose wake a 1; turn a 2 ok; turn a 1 TURN_ABANDONED
+        > propose wake a 1; turn a 2 ok; forget finished; turn a 1 TURN_ABANDONED
         commit
         > reply c2 ok
         > reply c3 TURN_ABANDONED
         timeline a
         > []
         complete a 1 c4 good
-        > propose complete nothing
+        > propose note completion 1; complete nothing
         commit
         > reply c4 NOT_FOUND
         wait 1000
@@ -204,7 +204,7 @@ fn a_cancelled_message_is_not_woken_until_its_dead_letter_is_retried() {
         &[WAITING, SUSPEND],
         "
         operator cancel a 1
-        > propose fail a 1, given up
+        > propose finished 1; fail a 1, given up
         call a 2 c2
         > start a 2
         end a 2 set:x
@@ -214,7 +214,7 @@ fn a_cancelled_message_is_not_woken_until_its_dead_letter_is_retried() {
         commit
         > reply c2 ok
         complete a 1 c3 reject
-        > propose complete a 1
+        > propose note completion 1; complete a 1
         commit
         > reply c3 accepted
         operator retry
@@ -223,13 +223,13 @@ fn a_cancelled_message_is_not_woken_until_its_dead_letter_is_retried() {
         > operator true
         > start a 1
         end a 1 passed
-        > propose turn a 1 ok
+        > propose finished 1; turn a 1 ok
         ",
     );
 }
 
 #[test]
-fn an_operator_ends_a_backoff_once_the_cluster_is_upgraded() {
+fn an_operator_ends_a_backoff() {
     check(
         "
         send a 1 c1
@@ -238,8 +238,6 @@ fn an_operator_ends_a_backoff_once_the_cluster_is_upgraded() {
         > propose accept a 1; fail a 1, again at 50
         commit
         > reply c1 accepted
-        operator retry a 1
-        > operator false
         operator retry b 1
         > propose wake b 1
         commit

@@ -36,7 +36,6 @@ const BUSY_WRITERS: u64 = 4;
 const FOLLOWED_WRITERS: u64 = 2;
 const STREAM_MS_MAX: u64 = 3_000;
 const DISCARD_PAUSE_MS_MAX: u64 = 200;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The clocks of two nodes differ by at most this much.
 const TOLERANCE_MS: u64 = 100;
 
