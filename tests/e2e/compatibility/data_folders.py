@@ -38,9 +38,10 @@ def record(programs: Programs) -> dict[str, bytes]:
 
 
 def read_data_folders(grid: Grid) -> dict[str, bytes]:
-    folders = [path for server in STORING for path in grid.folder.glob(f"{server}/**")]
+    servers = [*grid.of_role("catalog"), *grid.nodes]
+    folders = [path for server in servers for path in grid.folder.glob(f"{server}/**")]
     empty = {f"{path.relative_to(grid.folder)}/": b"" for path in folders if not any(path.iterdir())}
-    return empty | read_files(grid.folder, [f"{server}/**/*" for server in STORING])
+    return empty | read_files(grid.folder, [f"{server}/**/*" for server in servers])
 
 
 def checkpoint(grid: Grid) -> None:

@@ -9,11 +9,14 @@ from compatibility.programs import Programs
 from support.grid import NODES, Grid
 from support.kafka_wire import Connection
 from support.ports import LOOPBACK
+from support.programs import newest_format
 
 # The servers with a data folder. Each folder has its server's name.
 STORING = ["catalog", *NODES]
 REASON = "--reason=compatibility"
 TIMEOUT = "--timeout=60s"
+# An older cluster raises itself to this format version, and serves nothing before.
+FORMAT_VERSION_MIN = 20
 
 
 def create_grid(programs: Programs, host: str = LOOPBACK) -> Grid:
@@ -29,6 +32,26 @@ def all_regions_answer(grid: Grid) -> bool:
     status = grid.status()
     has_nodes = status.get("nodes_live") == len(NODES)
     return has_nodes and status["regions_with_leader"] == grid.regions and grid.run("agent", "list")
+
+
+def wait_for_floor(grid: Grid) -> None:
+    """Waits until the cluster has raised itself to the oldest format that the program serves."""
+    grid.wait("the format is raised", lambda: grid.status().get("format_version", 0) >= FORMAT_VERSION_MIN)
+    assert grid.status()["format_version"] == FORMAT_VERSION_MIN, "only an operator raises it further"
+
+
+def upgrade(grid: Grid) -> None:
+    """Raises the format to the newest one."""
+    grid.repeat("cluster", "upgrade", REASON)
+    grid.wait("the format is the newest", lambda: grid.status().get("format_version") == newest_format())
+
+
+def restart(grid: Grid, programs: Programs, minutes: int) -> None:
+    """Kills all servers, and starts them with the clock at that many minutes after the data was written."""
+    servers = list(grid.running)
+    grid.kill(*servers)
+    programs.set_clock(minutes)
+    grid.start_and_wait(*servers)
 
 
 def ask(grid: Grid, *arguments: str) -> list[Any]:

@@ -1,41 +1,136 @@
 """The data folders of a release open whole, and everything that `contents.py` has written still works."""
 
+import contextlib
+import itertools
 import json
+import shutil
+
+import pytest
 
 from compatibility import contents
 from compatibility.data_folders import IN_LOG, IN_SLED
-from compatibility.grid import REASON, STORING, TIMEOUT, ask, create_grid, tell
+from compatibility.grid import (
+    REASON,
+    STORING,
+    TIMEOUT,
+    ask,
+    create_grid,
+    restart,
+    tell,
+    upgrade,
+    wait_for_floor,
+)
 from compatibility.programs import Programs, execute, output
+from support.grid import NODES, SERVERS
+from support.release import FIRST, RELEASES, Release
 
 LABELS = [IN_SLED, IN_LOG]
-BEFORE_FORMAT_20 = ["7b29d74", "141487df"]
+FORMAT_7, FORMAT_12 = BELOW_FLOOR = ["7b29d74", "141487df"]
+NAMES = sorted(folder.name for folder in RELEASES.iterdir() if folder.name != FIRST)
+RAISED = "raise the format version"
 
 
-def test_the_released_data_opens_whole(afdg, later_release, tmp_path):
+@pytest.fixture
+def programs(afdg, tmp_path):
     programs = Programs(afdg, afdg.with_name("afdg-stress"), tmp_path)
     # The dead letter's handler now succeeds. No timer is due yet.
     programs.set_clock(minutes=contents.REFUSED_MINUTES + 1)
-    grid = create_grid(programs)
-    later_release.data.unpack(grid.folder)
-    with grid:
-        check_cluster(grid)
-        for label in LABELS:
-            for check in BEFORE_TIMERS:
-                check(grid, label)
-            if later_release.name not in BEFORE_FORMAT_20:
-                check_format_20(grid, label)
+    return programs
 
-        # The servers now read what both programs have written.
-        grid.kill(*grid.running)
-        programs.set_clock(minutes=contents.DUE_MINUTES + 30)
-        grid.start_and_wait(*grid.commands)
-        for label in LABELS:
-            check_timers_fire(grid, label)
 
-        # A server that can't read its rows would set them aside, and fetch them from the others.
-        assert not list(grid.folder.glob("*/*damaged*"))
-        errors = [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line]
-        assert [line for line in errors if "-stuck " not in line] == []
+@pytest.fixture
+def grid(programs, name):
+    """A grid with the data of the release `name`, whose servers have not started."""
+    with contextlib.closing(create_grid(programs)) as grid:
+        Release(RELEASES / name).data.unpack(grid.folder)
+        yield grid
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_released_data_opens_whole(programs, grid, name):
+    grid.start_and_wait(*SERVERS)
+    wait_for_floor(grid)
+    check_cluster(grid)
+    for label in LABELS:
+        for check in BEFORE_TIMERS:
+            check(grid, label)
+        if name not in BELOW_FLOOR:
+            check_format_20(grid, label)
+
+    upgrade(grid)
+    # The servers now read what both programs have written.
+    restart(grid, programs, contents.DUE_MINUTES + 30)
+    for label in LABELS:
+        check_timers_fire(grid, label)
+    check_undamaged(grid)
+
+
+@pytest.mark.parametrize("name", [FORMAT_7])
+def test_the_format_is_raised_although_all_servers_are_killed_again_and_again(grid):
+    """Each start ends one step later, as the catalog's log shows them. The last one ends after the raise."""
+    for steps in itertools.count(1):
+        grid.start(*SERVERS)
+        wait_for_catalog(grid, steps)
+        grid.kill(*SERVERS)
+        if RAISED in grid.log("catalog"):
+            break
+    assert steps > 1, "no start has ended before the raise"
+    grid.start_and_wait(*SERVERS)
+    wait_for_floor(grid)
+    check_sample(grid)
+    check_undamaged(grid)
+
+
+def wait_for_catalog(grid, steps):
+    """Waits until the catalog has raised the format, or has changed its state that many more times."""
+
+    def count():
+        return grid.log("catalog").count("the catalog has changed its state")
+
+    wanted = count() + steps
+    grid.wait(
+        f"the catalog takes {steps} steps",
+        lambda: count() >= wanted or RAISED in grid.log("catalog"),
+        pause_seconds=0.005,
+    )
+
+
+@pytest.mark.parametrize("name", [FORMAT_12])
+def test_the_format_is_raised_without_a_dead_node(grid):
+    *live, dead = NODES
+    grid.configure("catalog", dead_after_ms=5_000)
+    grid.start("catalog", *live, "extension")
+    wait_for_floor(grid)
+    states = {node["name"]: node["state"] for node in grid.answer("node", "list")}
+    assert states == dict.fromkeys(live, "live") | {dead: "dead"}
+    grid.repeat("agent", "list")
+    check_sample(grid)
+
+
+@pytest.mark.parametrize("name", [FORMAT_12])
+def test_a_catalog_that_is_rebuilt_from_an_old_copy_raises_the_format(grid):
+    shutil.rmtree(grid.folder / "catalog")
+    addresses = [grid.listen[node] for node in NODES]
+    grid.configure("catalog", rebuild={"nodes": addresses, "admin": "cert:admin", "keep_rules": True})
+    grid.start_and_wait(*SERVERS)
+    wait_for_floor(grid)
+    check_sample(grid)
+    check_rule(grid, IN_SLED)
+    upgrade(grid)
+    check_undamaged(grid)
+
+
+def check_sample(grid):
+    for label in LABELS:
+        for check in [check_entities, check_promises, check_topic]:
+            check(grid, label)
+
+
+def check_undamaged(grid):
+    # A server that can't read its rows would set them aside, and fetch them from the others.
+    assert not list(grid.folder.glob("*/*damaged*"))
+    errors = [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line]
+    assert [line for line in errors if "-stuck " not in line] == []
 
 
 def balance(grid, key):

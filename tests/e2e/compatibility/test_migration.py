@@ -28,7 +28,7 @@ from compatibility.first_grid import (
     start_cluster,
     start_dev,
 )
-from compatibility.grid import REASON, TIMEOUT, ask, tell
+from compatibility.grid import FORMAT_VERSION_MIN, REASON, TIMEOUT, ask, tell
 from compatibility.programs import Programs, execute, output
 from support.release import FIRST, RELEASES, Release, read_files
 from support.waiting import wait_until
@@ -137,6 +137,7 @@ def test_a_development_grid_is_migrated_whole(afdg, grid, programs):
     assert "Migrated" in output(afdg, "migrate", dev)
 
     start_dev(grid)
+    wait_for_raise(grid)
     check_refused([afdg, "migrate", dev], dev / "catalog-1/format-0", "is in use")
     check_finished(grid)
     check_dead_letter(grid)
@@ -156,6 +157,7 @@ def test_a_cluster_is_migrated_whole(afdg, grid, programs, crashes):
         # Each attempt gets further than the one before.
         assert any(not crashes(grid.folder / server, rename) for rename in range(3, 30, 3))
     start_cluster(grid)
+    wait_for_raise(grid)
     check_unfinished(grid, agents)
 
     # One replica of each region has read its data from converted rows, and the others from converted entries.
@@ -168,7 +170,7 @@ def test_a_cluster_is_migrated_whole(afdg, grid, programs, crashes):
         assert sorted((one["name"], one["sent"]) for one in schedules) == [("later", 0), ("started", 1)]
         assert [balance(grid, agents[name]) for name in ["saver", "payer", "payee"]] == [1, 60, 40]
     check_dead_letter(grid)
-    wait_until("the cluster is upgraded", lambda: grid.run("topic", "create", "events", REASON))
+    wait_until("a topic is created", lambda: grid.run("topic", "create", "events", REASON))
 
     grid.kill(*grid.running)
     programs.set_clock(minutes=DUE_MINUTES + 30)
@@ -178,6 +180,11 @@ def test_a_cluster_is_migrated_whole(afdg, grid, programs, crashes):
     # A server that can't read its rows would set them aside, and fetch them from the others.
     assert not list(grid.folder.glob("*/*damaged*"))
     assert [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line] == []
+
+
+def wait_for_raise(grid):
+    """A migrated cluster has the format of a new one, and so may pass the floor by itself."""
+    wait_until("the format is raised", lambda: grid.status().get("format_version", 0) >= FORMAT_VERSION_MIN)
 
 
 def lead(grid, region, node):

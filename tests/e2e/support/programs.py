@@ -40,12 +40,15 @@ def binary_of(earlier: str) -> Path:
     return install_once(f"afdg-{commit}", build) / "afdg"
 
 
+def newest_format() -> int:
+    """Returns the newest format version of the checkout."""
+    [version] = re.findall(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "crates/types/src/limits.rs").read_text())
+    return int(version)
+
+
 def imitate_earlier(afdg: Path, folder: Path, version: int | None = None) -> Path:
     """Returns a script that runs `afdg` with an earlier format version, by default the previous one."""
-    newest = int(
-        re.search(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "crates/types/src/limits.rs").read_text())[1]
-    )
-    script, version = folder / "earlier", newest - 1 if version is None else version
+    script, version = folder / "earlier", newest_format() - 1 if version is None else version
     script.write_text(f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version} exec {shlex.quote(str(afdg))} "$@"\n')
     script.chmod(0o755)
     return script
