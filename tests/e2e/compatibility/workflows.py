@@ -1,4 +1,7 @@
-"""A workflow that uses only what the release 141487df has. orders.ts has the same."""
+"""The workflows that wait in the fixtures of earlier formats. workflows.ts has the same.
+
+Their steps are stored there, and must not change.
+"""
 
 import asyncio
 import uuid
@@ -6,7 +9,8 @@ from dataclasses import dataclass
 
 import afdg
 
-LONG = 600
+LONG = 86_400
+SHORT_MS = 300
 
 
 @dataclass
@@ -59,3 +63,50 @@ class Order(afdg.Agent):
 
     def gate(self, stage):
         return [self.first, self.second, self.third][stage]
+
+
+@afdg.agent("python.v1.Tally")
+class Tally(afdg.Agent):
+    texts = afdg.List(str)
+
+    @afdg.method
+    async def add(self, text: str) -> None:
+        self.texts.push(text)
+
+    @afdg.method
+    async def read(self) -> str:
+        return ", ".join(await self.texts.range())
+
+    @afdg.method
+    async def watch(self) -> afdg.Updates[str]:
+        updates = await afdg.Updates.follow(self.texts)
+        return updates.end() if await self.texts.len() == 3 else updates
+
+
+class Timers(afdg.Agent):
+    @afdg.method
+    async def run(self, milliseconds: int) -> str:
+        """Runs three groups of parallel timers. Returns the order of each, and adds it to a tally."""
+        orders = []
+        for longest_ms in [3 * SHORT_MS, milliseconds, 3 * SHORT_MS]:
+            orders.append(await self.race(longest_ms))
+            await self.ctx.call(Tally.at(self.ctx.key).add(orders[-1]))
+        return ", ".join(orders)
+
+    async def race(self, longest_ms: int) -> str:
+        ended = []
+
+        async def sleep(name: str, milliseconds: int) -> None:
+            await self.ctx.sleep(milliseconds / 1000)
+            ended.append(name)
+
+        await asyncio.gather(sleep("3", longest_ms), sleep("2", 2 * SHORT_MS), sleep("1", SHORT_MS))
+        return " ".join(ended)
+
+
+@afdg.agent("python.v1.Releasing", release_while_waiting=True)
+class Releasing(Timers): ...
+
+
+@afdg.agent("python.v1.Holding")
+class Holding(Timers): ...

@@ -1,11 +1,13 @@
-// A workflow that uses only what the release 141487df has. orders.py has the same.
+// The workflows that wait in the fixtures of earlier formats. workflows.py has the same.
+// Their steps are stored there, and must not change.
 
 import { randomUUID } from "node:crypto";
 import { appendFileSync } from "node:fs";
-import { agent, list, namedPromise, Refused } from "afdg";
+import { agent, type Context, list, namedPromise, Refused } from "afdg";
 import { z } from "zod";
 
-const LONG_MS = 600_000;
+const LONG_MS = 86_400_000;
+const SHORT_MS = 300;
 const gate = (stage: number) => namedPromise(`gate-${stage}`, z.string());
 const stages = list("stages", z.int());
 
@@ -15,7 +17,7 @@ const Order = agent("typescript.v1.Order", {
   count: { response: z.object({ value: z.int() }) },
 });
 
-export default Order.implement(
+export const order = Order.implement(
   [stages],
   {
     /** Returns the results of its actions, which also append them to the file `log`. */
@@ -47,3 +49,35 @@ export default Order.implement(
   },
   { releaseWhileWaiting: true },
 );
+
+const texts = list("texts", z.string());
+const text = z.object({ value: z.string() });
+const Tally = agent("typescript.v1.Tally", {
+  add: { request: z.object({ text: z.string() }) },
+  read: { response: text },
+});
+
+export const tally = Tally.implement([texts], {
+  add: (ctx, request) => void ctx.push(texts, request.text),
+  read: async (ctx) => ({ value: (await ctx.range(texts)).join(", ") }),
+});
+
+/** Runs three groups of parallel timers. Returns the order of each, and adds it to a tally. */
+async function run(ctx: Context, { milliseconds }: { milliseconds: number }) {
+  const orders: string[] = [];
+  for (const longestMs of [3 * SHORT_MS, milliseconds, 3 * SHORT_MS]) {
+    const ended: number[] = [];
+    const sleep = (name: number, ms: number) => ctx.sleep(ms).then(() => ended.push(name));
+    await Promise.all([sleep(3, longestMs), sleep(2, 2 * SHORT_MS), sleep(1, SHORT_MS)]);
+    orders.push(ended.join(" "));
+    await ctx.call(Tally.at(ctx.key).add({ text: ended.join(" ") }));
+  }
+  return { value: orders.join(", ") };
+}
+
+const timers = { run: { request: z.object({ milliseconds: z.int() }), response: text } };
+const Releasing = agent("typescript.v1.Releasing", timers);
+const Holding = agent("typescript.v1.Holding", timers);
+
+export const releasing = Releasing.implement([], { run }, { releaseWhileWaiting: true });
+export const holding = Holding.implement([], { run });
