@@ -12,6 +12,7 @@ from support import tools
 from support.chart import CHART
 
 NODE = "afdg-region-node"
+VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 KINDS = {
     "v1": ["ConfigMap", "PersistentVolumeClaim", "Pod", "Secret", "Service", "ServiceAccount"],
     "apps/v1": ["Deployment", "StatefulSet"],
@@ -124,6 +125,27 @@ def test_only_upgrades_that_replace_pods_are_checked(cluster):
     done = cluster.render("--is-upgrade", "--set=regionNode.replicas=5,extension.settings.log=debug")
     assert done.returncode == 0, done.stderr
     assert "would stop" in cluster.render("--is-upgrade", "--set=regionNode.settings.log=debug").stderr
+
+
+def put_version(cluster, version):
+    cluster.put("StatefulSet", "afdg-catalog", {"labels": {"app.kubernetes.io/version": version}})
+
+
+def test_a_grid_below_the_floor_is_only_updated_by_a_full_stop(cluster):
+    # The charts of 0.1.1 and 0.1.2 have this version.
+    put_version(cluster, "0.1.0")
+    error = cluster.render("--is-upgrade").stderr
+    assert "take a backup, stop all servers, and start the new program" in error
+    cluster.put("Deployment", "afdg-extension", status={})
+    done = cluster.render("--is-upgrade")
+    assert done.returncode == 0 and "afdg-update-check" not in done.stdout, done.stderr
+
+
+@pytest.mark.parametrize(("version", "is_asked"), [("0.1.3", True), (VERSION, False)])
+def test_a_job_asks_for_the_format_before_a_change_of_the_version(cluster, version, is_asked):
+    put_version(cluster, version)
+    done = cluster.render("--is-upgrade")
+    assert done.returncode == 0 and ("afdg-update-check" in done.stdout) == is_asked, done.stderr
 
 
 def test_only_a_grid_without_volumes_needs_its_initial_servers(cluster):

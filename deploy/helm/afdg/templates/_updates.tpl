@@ -16,6 +16,12 @@ and an upgrade can't make a call fail. */}}
 {{- if and (include "afdg.seesCluster" .) (not (dig "status" "readyReplicas" 0 $extensions)) }}true{{ end }}
 {{- end }}
 
+{{/* The version of AFDG in the chart that has installed or last upgraded the grid. */}}
+{{- define "afdg.runningVersion" -}}
+{{- $catalog := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-catalog" (include "afdg.fullname" .)) }}
+{{- dig "metadata" "labels" "app.kubernetes.io/version" .Chart.AppVersion $catalog }}
+{{- end }}
+
 {{/* The field `updateStrategy` of a StatefulSet. */}}
 {{- define "afdg.updateStrategyField" -}}
 {{- $type := include "afdg.updateStrategy" . -}}

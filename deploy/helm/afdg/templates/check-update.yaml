@@ -1,12 +1,21 @@
 {{- if eq (include "afdg.updatePolicy" .) "checked" }}
+{{- $asksGrid := true }}
 {{- if include "afdg.seesCluster" . }}
+{{- $asksGrid = false }}
 {{- if and .Release.IsUpgrade (not (include "afdg.isDown" .)) }}
+{{- $version := include "afdg.runningVersion" . }}
+{{- if semverCompare "<0.1.3-0" $version }}
+{{- fail (print "this grid has a format version below 20, from which there is no rolling update: take a backup, stop all "
+  "servers, and start the new program. See \"Updating an old grid\" in the chart's README") }}
+{{- end }}
 {{- include "afdg.checkRollout" (dict "root" . "role" "catalog" "values" .Values.catalog) }}
 {{- include "afdg.checkRollout" (dict "root" . "role" "region-node" "values" .Values.regionNode) }}
+{{- $asksGrid = ne $version .Chart.AppVersion }}
 {{- end }}
-{{- else if .Values.regionNode.drain.enabled }}
-# Without access to the cluster, the chart can't see which pods are ready, so this job asks the grid. If the grid has
-# problems, no pod is replaced.
+{{- end }}
+{{- if and $asksGrid .Values.regionNode.drain.enabled }}
+# The chart can't see whether the grid's format is too old for a new version. Without access to the cluster, it can't see
+# which pods are ready either. So this job asks the grid. If the grid has problems, no pod is replaced.
 {{- $command := list "status" "--endpoint" (include "afdg.endpoint" .) }}
 {{- /* The update may be the repair of a handler. A variable, because earlier programs refuse the flag. */}}
 {{- $container := dict "name" "afdg" "env" (list (dict "name" "AFDG_IGNORE_HANDLERS" "value" "true")) }}
