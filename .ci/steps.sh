@@ -394,12 +394,9 @@ step_long_soak() {
   stress_with_python 2400 "$release" soak --cluster --minutes 30
 }
 
-# The upgrades under load start from these.
-earlier_commits=(596bf1a 7b29d74 141487df c0c67ee7 9ed9041c)
-
-step_in_parts "${#earlier_commits[@]}" long earlier 900 "the program of an earlier commit"
+step long earlier 900 "the program of the previous release"
 step_earlier() {
-  tests/e2e/run --python -m support.programs "${earlier_commits[$1 - 1]}"
+  tests/e2e/run --python -m support.programs
 }
 
 step_in_parts 4 long kafka 900 "Kafka clients under faults, at full size"
@@ -409,7 +406,7 @@ step_kafka() {
 
 step_in_parts 2 long streams 900 "subscriptions and SQL, at full size"
 step_streams() {
-  optimized_part "$1" long streams 'purchases or upgrade'
+  optimized_part "$1" long streams purchases
 }
 
 step_in_parts 5 long workers 900 "Python and TypeScript under faults"
@@ -417,7 +414,7 @@ step_workers() {
   optimized_part "$1" long workers transfers 'purchases or isolation' expiries transactions
 }
 
-step_in_parts 3 long operations 900 "scaling, full disks, upgrades from releases"
+step_in_parts 3 long operations 900 "scaling, full disks, an update from the previous release"
 step_operations() {
   optimized_part "$1" long operations scaling 'merging or space'
 }

@@ -28,7 +28,7 @@ BACKSTOP = pytest.StashKey[threading.Timer]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("afdg", "other programs and sizes than those of the tests")
-    group.addoption("--earlier", help="upgrades and merges: a commit or a binary to start from")
+    group.addoption("--earlier", help="upgrades: a commit or a binary to start from")
     group.addoption("--same-format", action="store_true", help="--earlier has the current format version")
     group.addoption("--agents", type=int, help="shifts and the large query: at least 100 accounts")
     group.addoption("--regions", type=int, help="disk space: the number of regions")

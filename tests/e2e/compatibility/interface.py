@@ -30,9 +30,7 @@ def of_grid(programs: Programs) -> set[str]:
         lines |= {f"cluster-setting {setting['name']}" for setting in ask(grid, "cluster", "settings")[0]}
         limits = ask(grid, "type", "describe", "bank.v1.Account")[0]["limits"]
         lines |= {f"type-limit {limit['name']}" for limit in limits}
-    # Earlier releases lack the commands.
-    if "afdg deploy" in commands:
-        lines |= app_fields.collect(programs.afdg, commands)
+    lines |= app_fields.collect(programs.afdg, commands)
 
     with_json = {command for command in commands if f"option {command} --output VALUE: value json" in usage}
     seen = {command for command in commands if any(line.startswith(f"json {command} .") for line in lines)}

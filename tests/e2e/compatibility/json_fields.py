@@ -122,12 +122,10 @@ def messages(c: Collector, label: str) -> None:
     waiting = c.run("message", "list", f"--agent=checkout.v1.Releasing/{label}")
     c.run("message", "describe", waiting["message_id"])
     c.run("complete", promise["id"], '"paid"', TIMEOUT)
-    # Earlier releases lack the command.
-    if "afdg message history" in c.commands:
-        history = ["message", "history", f"--agent=checkout.v1.Releasing/{label}"]
-        c.grid.lines(*history, until=bool)
-        c.run(*history)
-        c.run(*history, "--full")
+    history = ["message", "history", f"--agent=checkout.v1.Releasing/{label}"]
+    c.grid.lines(*history, until=bool)
+    c.run(*history)
+    c.run(*history, "--full")
     c.run_failing("call", account, "Withdraw", '{"cents":9000}', TIMEOUT)
     c.run_failing("call", "--no-such-option")
 
@@ -253,16 +251,14 @@ def cluster(c: Collector) -> None:
     c.run("type", "limit", "bank.v1.Account", "history_messages_max=5", REASON)
     c.run("type", "check", "bank.v1.Account")
     c.run("audit", "list")
-    # Earlier releases lack the commands.
-    if "afdg limit set" in c.commands:
-        c.run("limit", "set", "model", "--at-once=1", REASON)
-        c.run("limit", "list")
-        c.run("limit", "describe", "model")
-        c.run("limit", "delete", "model", REASON)
-    if "afdg cluster servers" in c.commands:
-        c.run("cluster", "servers")
-        c.run("agent", "count")
-        c.run_until_accepted("node", "may-stop", "node-1")
+    c.run("limit", "set", "model", "--at-once=1", REASON)
+    c.run("limit", "list")
+    c.run("limit", "describe", "model")
+    c.run("limit", "delete", "model", REASON)
+    c.run("cluster", "servers")
+    c.run("agent", "count")
+    c.run_until_accepted("node", "may-stop", "node-1")
+    # 0.1.3 lacks the command.
     if "afdg cluster purge" in c.commands:
         c.run_until_accepted("cluster", "purge", REASON)
 
@@ -270,10 +266,9 @@ def cluster(c: Collector) -> None:
 def access(c: Collector) -> None:
     c.run("rule", "add", "cert:other", "call", "bank.v1.Account/*", "--per-second=5", REASON)
     c.run("rule", "test", "cert:other", "bank.v1.Account/any", "Deposit")
-    if "afdg rule apply" in c.commands:
-        file = c.grid.folder / "rules.json"
-        file.write_text(json.dumps([{"who": "*", "may": "admin"}]))
-        c.run("rule", "apply", str(file), "--dry-run")
+    file = c.grid.folder / "rules.json"
+    file.write_text(json.dumps([{"who": "*", "may": "admin"}]))
+    c.run("rule", "apply", str(file), "--dry-run")
     c.run("rule", "remove", str(c.run("rule", "list")[-1]["rule"]), REASON)
 
 

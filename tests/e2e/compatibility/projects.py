@@ -1,37 +1,14 @@
 """What the Rust projects of all releases must do, however they are built."""
 
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
 from compatibility import command_line, interface
-from compatibility.grid import create_grid, tell
-from compatibility.programs import Programs, execute, output
-from support.release import CHECKOUT, FIRST, RELEASES, Release, read_files
+from compatibility.programs import execute, output
+from support.release import CHECKOUT, Release, read_files
 from support.tools import ROOT
 from support.waiting import SECONDS_MAX, wait_for_ready_file
-
-# What region_node.rs needs beside the project's dependencies. That file is the example of the release
-# 596bf1a, which had no `afdg new`, and must stay as it is.
-NODE_DEPENDENCIES = f"""
-[dependencies.afdg-region-node]
-path = "{ROOT}/region-node"
-
-[dependencies.afdg-example-counter]
-path = "{ROOT}/examples/counter"
-
-[dependencies.tokio]
-version = "1"
-features = ["macros", "rt-multi-thread"]
-"""
-
-# The later path of an imported message names the same type as the package's own module.
-BOTH_PATHS = """
-pub fn same(answer: left::v1::packages::left::common::Answer) -> left::common::Answer {
-    answer
-}
-"""
 
 
 def unpack(release: Release, project: Path) -> None:
@@ -40,29 +17,10 @@ def unpack(release: Release, project: Path) -> None:
         (project / name).write_bytes(text.replace(CHECKOUT, bytes(ROOT)))
 
 
-def unpack_first(project: Path) -> None:
-    unpack(Release(RELEASES / FIRST), project)
-    with (project / "imported/src/lib.rs").open("a") as source:
-        source.write(BOTH_PATHS)
-
-
-def add_region_node(package: Path, source: str) -> None:
-    with (package / "Cargo.toml").open("a") as manifest:
-        manifest.write(NODE_DEPENDENCIES)
-    (package / source).parent.mkdir(exist_ok=True)
-    shutil.copyfile(Path(__file__).with_name("region_node.rs"), package / source)
-
-
 def check_all_tests_passed(project: Path, printed: str) -> None:
     sources = read_files(project, ["**/*.rs"]).values()
     tests = sum(len(re.findall(rb"#\[(tokio::)?test]", text)) for text in sources)
     assert tests and sum(map(int, re.findall(r"ok\. (\d+) passed", printed))) == tests
-
-
-def check_region_node(afdg: Path, node: Path, folder: Path) -> None:
-    with create_grid(Programs(afdg, node, folder)) as grid:
-        added = tell(grid, "call", "counter.v1.Fanout/one", "AddMany", counters=["a", "b"], delta=2)
-        assert added == {"sum": "4"}
 
 
 def check_options(program: Path, release: Release) -> None:

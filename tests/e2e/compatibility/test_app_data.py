@@ -16,17 +16,17 @@ from compatibility.app_data import (
     create_grid,
     diary,
 )
-from compatibility.grid import REASON, STORING, TIMEOUT, ask, tell
+from compatibility.grid import REASON, STORING, TIMEOUT, ask, tell, wait_for_floor
 from compatibility.programs import Programs
 
 
 @pytest.mark.parametrize("source", ["folders", "backup"])
-def test_the_released_app_goes_on(afdg, release_with_app, source, tmp_path):
+def test_the_released_app_goes_on(afdg, release, source, tmp_path):
     programs = Programs(afdg, afdg, tmp_path)
     # No timer is due yet.
     programs.set_clock(minutes=20)
     grid = create_grid(programs, checked_by="second")
-    release_with_app.app_data.unpack(grid.folder)
+    release.app_data.unpack(grid.folder)
     if source == "backup":
         for server in STORING:
             shutil.rmtree(grid.folder / server)
@@ -34,6 +34,7 @@ def test_the_released_app_goes_on(afdg, release_with_app, source, tmp_path):
         if source == "backup":
             grid.output("restore", grid.folder / BACKUPS, REASON)
         else:
+            wait_for_floor(grid)
             assert len(grid.answer("region", "list")) == 3
             # Only the data folders keep the pause. A backup does not contain it.
             grid.fails("call", f"{DIARY}/paused", "Add", '{"text":"refused"}', saying="PAUSED")

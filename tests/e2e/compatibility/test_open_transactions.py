@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from compatibility.grid import tell
+from compatibility.grid import tell, wait_for_floor
 from compatibility.open_transactions import (
     ACCOUNT,
     FIRST_CENTS,
@@ -21,13 +21,14 @@ AFTER = [FIRST_CENTS - PAID_CENTS, FIRST_CENTS + PAID_CENTS]
 
 
 @pytest.mark.parametrize(("name", "expected"), [("undecided", BEFORE), ("decided", AFTER)])
-def test_the_released_transaction_ends_whole(afdg, release_with_transactions, name, expected, tmp_path):
+def test_the_released_transaction_ends_whole(afdg, release, name, expected, tmp_path):
     programs = Programs(afdg, afdg, tmp_path)
     programs.set_clock(minutes=20)
     grid = create_grid(programs)
-    release_with_transactions.open_transactions.unpack(tmp_path)
+    release.open_transactions.unpack(tmp_path)
     shutil.copytree(tmp_path / name, grid.folder, dirs_exist_ok=True)
     with grid:
+        wait_for_floor(grid)
         assert balances(grid) == expected
         # The client repeats its call, with the same idempotency key.
         assert grid.json(*TRANSFER) == {"fromCents": str(AFTER[0]), "toCents": str(AFTER[1])}

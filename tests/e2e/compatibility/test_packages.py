@@ -20,20 +20,20 @@ def env(afdg, python_sdk):
     return own | {"AFDG_PROGRAM": str(afdg), "AFDG_PYTHON": str(python_sdk), "PYTHONDONTWRITEBYTECODE": "1"}
 
 
-def test_the_exported_names_are_kept(release_with_packages):
-    released = set(release_with_packages.exports.read_text().splitlines())
+def test_the_exported_names_are_kept(release):
+    released = set(release.exports.read_text().splitlines())
     assert {line.split()[0] for line in released} == {"python", "typescript"}
     assert sorted(released - exports.collect(ROOT)) == []
 
 
-def test_the_python_project_works(afdg, release_with_packages, python_sdk, env, tmp_path):
-    release_with_packages.project_in("python").unpack(tmp_path)
+def test_the_python_project_works(afdg, release, python_sdk, env, tmp_path):
+    release.project_in("python").unpack(tmp_path)
     assert re.search(r"\b3 passed", run(python_sdk, "-m", "pytest", cwd=tmp_path, env=env))
     check_program(afdg, tmp_path / "cart.py", env)
 
 
-def test_the_typescript_project_works(afdg, release_with_packages, node_sdk, env, tmp_path):
-    release_with_packages.project_in("typescript").unpack(tmp_path)
+def test_the_typescript_project_works(afdg, release, node_sdk, env, tmp_path):
+    release.project_in("typescript").unpack(tmp_path)
     (tmp_path / "node_modules").symlink_to(node_sdk)
     run("npm", "run", "check", cwd=tmp_path, env=env)
     assert "pass 3\n" in run("npm", "test", cwd=tmp_path, env=env)

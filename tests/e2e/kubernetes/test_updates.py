@@ -16,12 +16,10 @@ pytestmark = pytest.mark.kubernetes
 
 COUNTER = "counter.v1.Counter/updates"
 SETS = {"catalog": "afdg-catalog", "regionNode": "afdg-region-node"}
-# The first release had no chart.
-WITH_CHART = ["7b29d74", "141487df", "c0c67ee7"]
 
 
-@pytest.mark.parametrize("commit", WITH_CHART)
-def test_a_released_chart_is_upgraded_with_its_values(grid: HelmRelease, commit: str) -> None:
+def test_a_released_chart_is_upgraded_with_its_values(grid: HelmRelease) -> None:
+    commit = programs.PREVIOUS_RELEASE
     archive = shlex.join(["git", "-C", str(tools.ROOT), "archive", f"{commit}:{CHART}"])
     grid.cluster.shell(f"mkdir released && {archive} | tar --extract --directory released")
     tag = yaml.safe_load((grid.cluster.work / "released/Chart.yaml").read_text())["appVersion"]

@@ -141,7 +141,7 @@ def test_no_cluster_is_created_that_nobody_could_administer(afdg: Path) -> None:
 
 def test_an_open_cluster_gets_a_rule_that_its_backup_does_not_spread(afdg: Path, scratch: Path) -> None:
     backups = scratch / "backups"
-    with small_grid(programs.imitate_earlier(afdg, scratch, 20), tls=False) as old:
+    with small_grid(programs.imitate_earlier(afdg, scratch), tls=False) as old:
         old.answer("status", until=lambda status: status["format_version"] == 20)
         expose(old, "extension")
         for server in SERVERS:

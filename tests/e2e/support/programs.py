@@ -1,6 +1,6 @@
 """Earlier programs, and the arguments of scripts that run a program.
 
-As a program, builds the given commits, so that tests find them in the cache.
+As a program, builds the previous release, so that tests find it in the cache.
 """
 
 import argparse
@@ -8,12 +8,13 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
 from support.tools import CACHE, ROOT, install_once, lock
 
+# The last commit of 0.1.3. Rolling updates begin there.
+PREVIOUS_RELEASE = "c0c67ee7"
 # Optimizes for size, which builds faster than a release. Don't compare speeds with these programs.
 CHEAP_PROFILE = ["debug=false", 'opt-level="z"']
 
@@ -46,9 +47,9 @@ def newest_format() -> int:
     return int(version)
 
 
-def imitate_earlier(afdg: Path, folder: Path, version: int | None = None) -> Path:
-    """Returns a script that runs `afdg` with an earlier format version, by default the previous one."""
-    script, version = folder / "earlier", newest_format() - 1 if version is None else version
+def imitate_earlier(afdg: Path, folder: Path) -> Path:
+    """Returns a script that runs `afdg` with the previous format version."""
+    script, version = folder / "earlier", newest_format() - 1
     script.write_text(f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version} exec {shlex.quote(str(afdg))} "$@"\n')
     script.chmod(0o755)
     return script
@@ -63,5 +64,4 @@ def argument_parser(description: str | None) -> argparse.ArgumentParser:
 
 
 if __name__ == "__main__":
-    for argument in sys.argv[1:]:
-        print(binary_of(argument))
+    print(binary_of(PREVIOUS_RELEASE))

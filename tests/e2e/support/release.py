@@ -12,7 +12,7 @@ from pathlib import Path
 from support.tools import ROOT
 
 RELEASES = ROOT / "tests/fixtures/releases"
-# It had no `afdg new`, and its data needs a migration. So its project and data have their own tests.
+# Its data needs a migration, and so has its own tests.
 FIRST = "596bf1a"
 # Stands for the location of AFDG's source in the files of the project.
 CHECKOUT = b"/AFDG_CHECKOUT"
@@ -38,17 +38,16 @@ class Archive:
 
 
 class Release:
+    """Of the releases before 0.1.3, only `data` is kept."""
+
     def __init__(self, folder: Path) -> None:
         self.name = folder.name
         self.interface = folder / "interface.txt"
         self.protos = Archive(folder / "proto.tar.xz")
         self.project = Archive(folder / "project.tar.xz")
         self.data = Archive(folder / "data.tar.xz")
-        # Only releases with packages for Python and TypeScript have this file, and projects in them.
         self.exports = folder / "exports.txt"
-        # Only releases with apps have this file.
         self.app_data = Archive(folder / "app-data.tar.xz")
-        # Only releases with transactions have this file.
         self.open_transactions = Archive(folder / "open-transactions.tar.xz")
 
     def project_in(self, language: str) -> Archive:

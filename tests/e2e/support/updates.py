@@ -13,8 +13,6 @@ from support.wire import SECOND_IS_1, THIRD_IS_1, field
 
 ALL = [*SERVERS, "catalog-2", "catalog-3", "extension-2"]
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
-# Needs format version 11.
-INDEX = ["index", "create", "bank.v1.Account", "balance"]
 CLIENTS = 4
 # Time for which each mixture of programs serves the clients, in seconds.
 MIXTURE_SECONDS = 0.3

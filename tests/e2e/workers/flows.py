@@ -88,12 +88,9 @@ class Flows:
         self._numbers = itertools.count()
 
     @contextlib.contextmanager
-    def running(self, format_version: int | None = None) -> Iterator["Flows"]:
+    def running(self) -> Iterator["Flows"]:
         with self.provider.serve() as self.url, self.grid:
-            if format_version:
-                self.grid.answer("status", until=lambda status: status["format_version"] == format_version)
-            else:
-                self.grid.wait_for_newest_format()
+            self.grid.wait_for_newest_format()
             try:
                 yield self
             finally:

@@ -8,10 +8,9 @@ import httpx
 
 from support.grid import PEER_TOKEN, REASON, Grid
 from support.tokens import accept_jwts, jwt
-from support.updates import UPGRADE
 from support.waiting import SECONDS_MAX
 from workers.flows import RUST_PROTO
-from workers.grid import metric, wait_until_ready
+from workers.grid import metric
 from workers.project import Project
 
 TOKEN_SECONDS = 3_600
@@ -41,25 +40,11 @@ class PublicGrid:
             grid.commands[node] = ["env", *variables, project.afdg.with_name("afdg-conformance"), *flags]
 
     @contextlib.contextmanager
-    def running(self, format_version: int | None = None) -> Iterator["PublicGrid"]:
-        """With `format_version`, the nodes know no later one until `update`."""
-        for node in self.grid.nodes if format_version else []:
-            self.grid.commands[node].insert(1, f"AFDG_TEST_FORMAT_VERSION={format_version}")
+    def running(self) -> Iterator["PublicGrid"]:
         with self.grid, self._clients:
-            if format_version:
-                self.grid.answer("status", until=lambda status: status["format_version"] == format_version)
-            else:
-                self.grid.wait_for_newest_format()
+            self.grid.wait_for_newest_format()
             yield self
             assert "panicked" not in self.grid.log("extension")
-
-    def update(self) -> None:
-        for node in self.grid.nodes:
-            self.grid.kill(node)
-            del self.grid.commands[node][1]
-            self.grid.start(node)
-            wait_until_ready(self.grid, node)
-        self.grid.repeat(*UPGRADE)
 
     def add_rules(self, *rules: Sequence[str]) -> None:
         """Returns once the extension applies them."""

@@ -10,6 +10,7 @@ import pytest
 from support.grid import NODES, REASON, Grid
 from support.tools import ROOT
 from workers.apps import CART, LOADING, App, cached, create_grid
+from workers.client import Load
 from workers.grid import ask_console, check_nothing_is_left, descendants
 
 NEW_METHOD = "    @afdg.method\n    async def reset(self) -> None:\n        self.total.set(0)\n"
@@ -252,7 +253,12 @@ def test_an_app_adopts_a_type_of_the_nodes_own_files(afdg: Path, scratch: Path) 
     with grid:
         waiting = image.begin_checkout("a")
         app.refused(saying="give --adopt to move the type into the app")
-        assert (app.deploy("--adopt")["release"], app.editions()) == (2, {2})
+        client = app.client()
+        load = Load(2, lambda lane, _: client.call(f"{CART}/lane-{lane}", "Add"), pause_seconds=0.01)
+        with load.running():
+            assert (app.deploy("--adopt")["release"], app.editions()) == (2, {2})
+            load.wait_for_progress()
+        assert [client.call(f"{CART}/lane-{lane}", "Get").value for lane in range(2)] == load.counts
         assert app.finish_checkout("a", waiting) == 1
         app.edit(app.file, {"    # The end.\n": NEW_METHOD})
         app.write_proto()

@@ -203,7 +203,7 @@ def test_data_from_before_the_upgrade_keeps_its_random_numbers_and_can_be_erased
     afdg: Path, scratch: Path
 ) -> None:
     inviter = f"{CUSTOMER}/inviter"
-    with create_grid(programs.imitate_earlier(afdg, scratch, 20), scratch) as grid:
+    with create_grid(programs.imitate_earlier(afdg, scratch), scratch) as grid:
         grid.answer("status", until=lambda status: status["format_version"] == 20)
         ann, bob = people = [Person(grid, f"{CUSTOMER}/{key}") for key in ["ann", "bob"]]
         in_parallel(Person.write, people)

@@ -1,4 +1,4 @@
-"""Named limits and expiry with cancellations, restarts, splits, backups, upgrades and access rules."""
+"""Named limits and expiry with cancellations, restarts, splits, backups and access rules."""
 
 import subprocess
 from pathlib import Path
@@ -6,13 +6,8 @@ from pathlib import Path
 import pytest
 
 from support.grid import REASON, SERVERS, Grid
-from support.updates import UPGRADE
 from support.waiting import SECONDS_MAX
-from workers.client import CallError
 from workers.writers import LIMIT, Writers
-
-# The last format without named limits and expiry.
-EARLIER_FORMAT = 16
 
 
 def test_cancelled_actions_leave_the_queue_and_return_their_permits(writers: Writers) -> None:
@@ -64,27 +59,6 @@ def test_a_queue_survives_a_restart_a_split_and_a_restore(writers: Writers, scra
         restored.grid.output("restore", scratch / "backups", REASON)
         finish(restored, 1)
     assert [len(writers.model.of(writer.key)) for writer in others] == [1] * len(others)
-
-
-def test_limits_and_expiry_begin_with_the_upgrade(afdg: Path, scratch: Path) -> None:
-    writers = Writers(afdg, scratch / "project")
-    writers.set_environment(AFDG_TEST_FORMAT_VERSION=str(EARLIER_FORMAT))
-    with writers.running(format_version=EARLIER_FORMAT):
-        grid, writer = writers.grid, writers.writer("python")
-        grid.repeat("call", "rust.v1.Session/old", "Add", '{"text":"kept"}')
-        grid.fails("limit", "set", LIMIT, "--at-once=1", REASON, saying="afdg cluster upgrade")
-        with pytest.raises(CallError, match=r"LIMIT_NOT_SET: .*afdg cluster upgrade"):
-            writer.write(0, limit=LIMIT)
-        assert "kept" in grid.output("call", "rust.v1.Session/old", "Get")
-        watcher = writer.watch()
-        assert (writer.write(0), watcher.take(1)) == ("done", "*done")
-        watcher.close()
-
-        writers.roll()
-        grid.repeat(*UPGRADE)
-        writers.set_limit("--at-once=1")
-        assert writer.write(0, limit=LIMIT) == "done"
-        grid.repeat("call", "rust.v1.Session/old", "Get", until=lambda text: "kept" not in text)
 
 
 def test_observers_see_limits_and_histories_and_only_administrators_change_limits(afdg: Path) -> None:

@@ -1,4 +1,4 @@
-"""HTTP methods, claims and cursors with upgrades, splits and backups."""
+"""HTTP methods, claims and cursors with splits and backups."""
 
 from pathlib import Path
 
@@ -10,7 +10,6 @@ from workers.project import Project
 from workers.public import PublicGrid, reason_of
 
 TENANT = "python.v1.Tenant"
-WITHOUT_GENERATIONS = 16
 CLAIMS = {"org": ["münchen", "b"], "realm": {"roles": ["editor"]}}
 
 
@@ -37,16 +36,14 @@ def test_a_request_survives_a_split_and_a_restore(afdg: Path, scratch: Path, as_
         assert next_event(ann, cursor) == cursor.replace("0.", "1.")
         assert reason_of(deliver(of.client("bob", org="münchen"))) == (403, "ACCESS_DENIED")
 
-    with create("first").running(WITHOUT_GENERATIONS) as first:
+    with create("first").running() as first:
         own = ["claim:role=editor", "call", f"{TENANT}/{{claim.org}}"]
         first.add_rules(own, [*own, "--method=$http:Hook"])
         ann, grid = first.client("ann", **CLAIMS), first.grid
         ann.post(f"/{TENANT}/Note", json={"key": "münchen", "text": "first"}).raise_for_status()
-        assert next_event(ann) == "0", "a node of an earlier release may get this cursor"
         assert deliver(ann).status_code == 202
-        first.update()
-        grid.wait("cursors have a generation", lambda: next_event(ann).startswith("0.list-"))
         cursor = next_event(ann)
+        assert cursor.startswith("0.list-")
         grid.output("backup", "create", scratch / "backups")
         grid.repeat("cluster", "set", "regions_per_node=0", REASON)
         grid.answer("region", "split", str(grid.answer("region", "list")[0]["id"]), "--wait", REASON)

@@ -1,14 +1,11 @@
-"""Workflows wait while their code changes, and while the cluster gets a newer format."""
+"""Workflows wait while their code changes."""
 
 import os
 import subprocess
 
-from support.updates import UPGRADE
 from support.waiting import SECONDS_MAX
 from workers.flows import Flows
 
-# The last format in which waits, actions and calls ran in rounds.
-FORMAT_OF_ROUNDS = 15
 REPLAY_PY = """
 import pathlib, sys
 from afdg import TestGrid
@@ -65,20 +62,3 @@ def test_code_that_breaks_waiting_workflows_is_found_and_patched_code_continues_
         agent.run("complete")
     assert [result.result(SECONDS_MAX) for result in results] == ["old"] * len(earlier) + ["new"] * len(later)
     grid.fails("message", "save", ids[0], saying="NOT_FOUND")
-
-
-def test_workflows_that_began_in_rounds_end_in_rounds(afdg, scratch) -> None:
-    flows = Flows(afdg, scratch / "project")
-    flows.set_environment(AFDG_TEST_FORMAT_VERSION=str(FORMAT_OF_ROUNDS))
-    with flows.running(format_version=FORMAT_OF_ROUNDS):
-        agents = flows.agents(languages=["python", "typescript"])
-        results = [agent.start("rounds") for agent in agents]
-        for agent in agents:
-            agent.until_noted("slept")
-        flows.roll()
-        flows.grid.repeat(*UPGRADE)
-        flows.grid.wait_for_newest_format()
-        for agent in agents:
-            agent.complete_promise('"promise"')
-        assert [result.result(SECONDS_MAX) for result in results] == ["3 2 1 promise 3 2 1"] * len(agents)
-        assert {agent.run("sleeps", 300) for agent in agents} == {"1 2 3"}

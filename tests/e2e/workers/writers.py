@@ -90,9 +90,9 @@ class Writers(Flows):
     KIND = "Writer"
 
     @contextlib.contextmanager
-    def running(self, format_version: int | None = None) -> Iterator[Self]:
+    def running(self) -> Iterator[Self]:
         self.model = Model()
-        with super().running(format_version), self.model.serve() as self.url:
+        with super().running(), self.model.serve() as self.url:
             yield self
 
     def writer(self, language: str) -> "Writer":

@@ -7,18 +7,16 @@ from pathlib import Path
 import pytest
 
 from operations.healing.grid import region, set_cluster
-from support import programs
 from support.grid import NODES, REASON, SERVERS, Grid
 
 WAL_BYTES = 4 << 20
 ROUNDS = 6
-LAST_FORMAT_WITH_A_LONG_LOG = 13
 
 pytestmark = pytest.mark.release
 
 
-def lose_majority(grid: Grid) -> tuple[str, int, int]:
-    """Returns the last node of a region, that region, and a partition of a healthy one that it leads."""
+def lose_majority(grid: Grid) -> tuple[str, int]:
+    """Returns the last node of a region, and a partition of a healthy one that it leads."""
     grid.answer(
         "region", "list", until=lambda regions: sum("node-4" in one["replica_names"] for one in regions) == 3
     )
@@ -35,7 +33,7 @@ def lose_majority(grid: Grid) -> tuple[str, int, int]:
     grid.start(survivor)
     grid.repeat("topic", "publish", "t", f"--partition={partitions[healthy]}", "the first record")
     grid.answer("region", "describe", str(healthy), until=lambda one: one["leader_name"] == survivor)
-    return survivor, lost, partitions[healthy]
+    return survivor, partitions[healthy]
 
 
 def publish(grid: Grid, partition: int) -> None:
@@ -54,24 +52,10 @@ def create_grid(afdg: Path) -> Grid:
 
 def test_the_log_stays_short_and_the_region_returns_whole(afdg: Path) -> None:
     with create_grid(afdg) as grid:
-        survivor, _, partition = lose_majority(grid)
+        survivor, partition = lose_majority(grid)
         for _ in range(ROUNDS):
             publish(grid, partition)
             grid.wait("the log is short", lambda: grid.metrics(survivor)["afdg_log_bytes"] < 3 * WAL_BYTES)
         grid.kill(survivor)
         grid.start_and_wait(*grid.commands.keys() - grid.running.keys())
         assert "the last entry" in grid.output("topic", "read", "t", "-ojson")
-
-
-def test_before_the_upgrade_the_node_hands_over_and_the_status_names_the_cause(
-    afdg: Path, scratch: Path
-) -> None:
-    with create_grid(programs.imitate_earlier(afdg, scratch, LAST_FORMAT_WITH_A_LONG_LOG)) as grid:
-        survivor, lost, partition = lose_majority(grid)
-        for _ in range(ROUNDS):
-            publish(grid, partition)
-        cause = f"Region {lost} keeps the oldest entries: it has no leader"
-        grid.wait(
-            "the status names the cause",
-            lambda: f"{survivor} refuses" in (text := str(grid.status())) and cause in text,
-        )

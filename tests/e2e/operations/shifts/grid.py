@@ -9,8 +9,10 @@ from support.grid import REASON, Grid
 TOPIC = "events"
 
 
-def create_grid(afdg: Path, servers: list[str], spare: Sequence[str] = ()) -> Grid:
-    return Grid(afdg, servers, spare=spare, tls=False, regions=None, kafka=True)
+def create_grid(
+    afdg: Path, servers: list[str], spare: Sequence[str] = (), regions: int | None = None
+) -> Grid:
+    return Grid(afdg, servers, spare=spare, tls=False, regions=regions, kafka=True)
 
 
 def fill(grid: Grid, agents: int) -> None:

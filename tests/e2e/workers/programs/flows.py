@@ -71,11 +71,6 @@ class Flows(afdg.Agent):
         ended, name = await asyncio.gather(self.flow_sleeps(url, milliseconds), self.ask(url, "action"))
         return [*ended, name]
 
-    async def flow_rounds(self, *_):
-        promise, before = await self.answer.create(), await self.flow_sleeps("", 100)
-        await self.helper("note", "slept")
-        return [*before, await promise.wait(LONG), *await self.flow_sleeps("", 100)]
-
     async def flow_first(self, _, milliseconds):
         return await self.race(self.after(LONG * 1000, "long"), milliseconds)
 

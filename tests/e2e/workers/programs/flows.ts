@@ -67,11 +67,6 @@ const flows: Record<string, (ctx: Context, text: string, number: number) => unkn
   sleeps: (ctx, _, ms) => sleeps(ctx, ms),
   "sleeps-and-action": async (ctx, url, ms) =>
     (await Promise.all([sleeps(ctx, ms), ask(ctx, url, "action")])).flat(),
-  async rounds(ctx) {
-    const [open, before] = [await ctx.promise(answer), await sleeps(ctx, 100)];
-    await helper(ctx, "note", "slept");
-    return [...before, await ctx.waitFor(open, LONG_MS), ...(await sleeps(ctx, 100))];
-  },
   first: (ctx, _, ms) =>
     race(
       ctx,
