@@ -214,6 +214,8 @@ def check_promises(grid, label):
         [promise] = promises(name)
         grid.output("complete", promise["id"], '"paid"', TIMEOUT)
         check_purchase(grid, name, "paid")
+        # A receipt counts the order's charges since the node's start. So the recorded one has not run again.
+        assert tell(grid, "call", f"checkout.v1.{name}", "Buy", order=name)["receipt"] == "1"
 
 
 def check_purchase(grid, name, verdict):
