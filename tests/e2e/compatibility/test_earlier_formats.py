@@ -35,6 +35,9 @@ LATER_MINUTES = 90
 ACTIONS = 4 * STAGES
 # Timers in the order in which they began, and in the order of their deadlines.
 IN_ROUNDS, OVERLAPPING = "3 2 1", "1 2 3"
+# Format 17 has stored no deadline with a timeout. So in a recorded turn that runs again, the two timers that
+# had passed end in the order in which they began.
+WITHOUT_DEADLINES = "2 1 3"
 
 
 @pytest.fixture
@@ -87,7 +90,8 @@ def check_results(grid, when, order):
         assert (len(results), stages) == (ACTIONS, str(STAGES)), agent
         assert sorted(results) == sorted((grid.folder / actions_file(agent)).read_text().split()), agent
     for agent in timers(when):
-        assert result_of(grid, agent) == tally_of(grid, agent) == ", ".join(3 * [order]), agent
+        interrupted = WITHOUT_DEADLINES if order == OVERLAPPING and ".Holding/" in agent else order
+        assert result_of(grid, agent) == tally_of(grid, agent) == f"{order}, {interrupted}, {order}", agent
 
 
 def result_of(grid, agent):
