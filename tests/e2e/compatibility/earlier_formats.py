@@ -175,10 +175,10 @@ def kill_and_read(grid: Grid, *patterns: str) -> dict[str, bytes]:
 
 # The commit and the recorder of each fixture. A name begins with the format version.
 RECORDINGS = {
-    "10-compaction": ("9ed9041c", record_compaction),
+    "12-compaction": ("141487df", record_compaction),
+    "12-cursor": ("141487df", record_cursor),
     "12-rounds": ("141487df", record_workflows),
     "12-shift": ("141487df", record_shift),
-    "16-cursor": ("a06837d0", record_cursor),
     "17-timers": ("ecf7a417", record_workflows),
 }
 

@@ -102,7 +102,7 @@ def test_a_client_continues_at_a_bare_cursor(programs):
     def read_after(cursor):
         return [json.loads(line) for line in grid.output("call", TALLY, "Watch", cursor).splitlines()]
 
-    with opened(programs, "16-cursor", workers=[WORKERS["python"]]) as grid:
+    with opened(programs, "12-cursor", workers=[WORKERS["python"]]) as grid:
         bare = (grid.folder / "cursor").read_text()
         assert bare == "0"
         tell(grid, "call", TALLY, "Add", text="third")
@@ -121,7 +121,7 @@ def test_a_compacted_topic_keeps_its_records_and_its_tombstones_expire(programs)
         read = grid.lines("topic", "read", topic)
         return [(record["offset"], record["key"], record["value"]) for record in read]
 
-    with opened(programs, "10-compaction") as grid:
+    with opened(programs, "12-compaction") as grid:
         assert records(EXPIRED) == [(3, "a", "new")]
         assert records(KEPT) == [(2, "gone", None), (3, "a", "new")]
         grid.output("topic", "publish", EXPIRED, "--key=a", "newer")
