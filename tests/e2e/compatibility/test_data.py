@@ -1,7 +1,6 @@
 """The data folders of a release open whole, and everything that `contents.py` has written still works."""
 
 import contextlib
-import itertools
 import json
 import shutil
 
@@ -22,12 +21,14 @@ from compatibility.grid import (
 )
 from compatibility.programs import Programs, execute, output
 from support.grid import NODES, SERVERS
+from support.health import is_ready
 from support.release import FIRST, RELEASES, Release
 
 LABELS = [IN_SLED, IN_LOG]
 FORMAT_7, FORMAT_12 = BELOW_FLOOR = ["7b29d74", "141487df"]
 NAMES = sorted(folder.name for folder in RELEASES.iterdir() if folder.name != FIRST)
-RAISED = "raise the format version"
+# Bound for the changes of the catalog between a start and the raise.
+STEPS_MAX = 20
 
 
 @pytest.fixture
@@ -67,32 +68,33 @@ def test_the_released_data_opens_whole(programs, grid, name):
 
 @pytest.mark.parametrize("name", [FORMAT_7])
 def test_the_format_is_raised_although_all_servers_are_killed_again_and_again(grid):
-    """Each start ends one step later, as the catalog's log shows them. The last one ends after the raise."""
-    for steps in itertools.count(1):
-        grid.start(*SERVERS)
-        wait_for_catalog(grid, steps)
-        grid.kill(*SERVERS)
-        if RAISED in grid.log("catalog"):
-            break
-    assert steps > 1, "no start has ended before the raise"
+    """Each start ends one step of the catalog later. The last one ends right after the raise."""
+    # The first start lacks a node, so that at least one ends before the raise.
+    assert not run_and_kill(grid, [server for server in SERVERS if server != NODES[-1]], steps=1)
+    assert any(run_and_kill(grid, SERVERS, steps) for steps in range(1, STEPS_MAX))
     grid.start_and_wait(*SERVERS)
     wait_for_floor(grid)
     check_sample(grid)
     check_undamaged(grid)
 
 
-def wait_for_catalog(grid, steps):
-    """Waits until the catalog has raised the format, or has changed its state that many more times."""
+def run_and_kill(grid, servers, steps):
+    """Kills the servers after that many changes of the catalog, or at the raise. Returns `True` after it."""
 
-    def count():
+    def count_steps():
         return grid.log("catalog").count("the catalog has changed its state")
 
-    wanted = count() + steps
-    grid.wait(
-        f"the catalog takes {steps} steps",
-        lambda: count() >= wanted or RAISED in grid.log("catalog"),
-        pause_seconds=0.005,
-    )
+    def is_raised():
+        # A kill can fall between the raise and its log line. Below the floor, no extension is ready.
+        return "FormatRaised" in grid.log("catalog") or is_ready(grid, "extension")
+
+    (grid.folder / "catalog.log").touch()
+    wanted = count_steps() + steps
+    grid.start(*servers)
+    grid.wait("the catalog goes on", lambda: count_steps() >= wanted or is_raised(), pause_seconds=0.01)
+    was_raised = is_raised()
+    grid.kill(*servers)
+    return was_raised
 
 
 @pytest.mark.parametrize("name", [FORMAT_12])

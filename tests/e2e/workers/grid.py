@@ -9,18 +9,13 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any
 
-import grpc
 import psutil
 
 from support.grid import NODES, PEER_TOKEN, SPARE_NODE, Grid
 from support.processes import is_alive
+from support.health import is_ready
 from support.waiting import SECONDS_MAX
-from support.wire import field
-from workers.client import CHANNEL_OPTIONS
 from workers.project import Project
-
-# An encoded `HealthCheckResponse`.
-SERVING = b"\x08\x01"
 
 
 def create_grid(project: Project, flags: Sequence[str] = (), regions: int | None = None) -> Grid:
@@ -49,14 +44,6 @@ def some_leader(grid: Grid) -> str:
     """Returns the leader of a random region."""
     regions = grid.answer("region", "list", until=lambda all_: all(it["leader_name"] for it in all_))
     return str(random.choice(regions)["leader_name"])
-
-
-def is_ready(grid: Grid, node: str) -> bool:
-    channel = grpc.insecure_channel(grid.health[node], CHANNEL_OPTIONS)
-    with channel, contextlib.suppress(grpc.RpcError):
-        probe = channel.unary_unary("/grpc.health.v1.Health/Check")
-        return bool(probe(field(1, b"readiness"), SECONDS_MAX) == SERVING)
-    return False
 
 
 def wait_until_ready(grid: Grid, node: str) -> None:

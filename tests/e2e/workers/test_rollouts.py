@@ -9,9 +9,10 @@ import psutil
 import pytest
 
 from support.grid import NODES, Grid
+from support.health import is_ready
 from support.waiting import SECONDS_MAX
 from workers.client import CallError, Client
-from workers.grid import create_grid, descendants, is_ready, metric, wait_for_exits, wait_until_ready
+from workers.grid import create_grid, descendants, metric, wait_for_exits, wait_until_ready
 from workers.project import Project
 
 pytestmark = pytest.mark.release
