@@ -1,41 +1,138 @@
 """The data folders of a release open whole, and everything that `contents.py` has written still works."""
 
+import contextlib
 import json
+import shutil
+
+import pytest
 
 from compatibility import contents
 from compatibility.data_folders import IN_LOG, IN_SLED
-from compatibility.grid import REASON, STORING, TIMEOUT, ask, create_grid, tell
+from compatibility.grid import (
+    REASON,
+    STORING,
+    TIMEOUT,
+    ask,
+    create_grid,
+    restart,
+    tell,
+    upgrade,
+    wait_for_floor,
+)
 from compatibility.programs import Programs, execute, output
+from support.grid import NODES, SERVERS
+from support.health import is_ready
+from support.release import FIRST, RELEASES, Release
 
 LABELS = [IN_SLED, IN_LOG]
-BEFORE_FORMAT_20 = ["7b29d74", "141487df"]
+FORMAT_7, FORMAT_12 = BELOW_FLOOR = ["7b29d74", "141487df"]
+NAMES = sorted(folder.name for folder in RELEASES.iterdir() if folder.name != FIRST)
+# Bound for the changes of the catalog between a start and the raise.
+STEPS_MAX = 20
 
 
-def test_the_released_data_opens_whole(afdg, later_release, tmp_path):
+@pytest.fixture
+def programs(afdg, tmp_path):
     programs = Programs(afdg, afdg.with_name("afdg-stress"), tmp_path)
     # The dead letter's handler now succeeds. No timer is due yet.
     programs.set_clock(minutes=contents.REFUSED_MINUTES + 1)
-    grid = create_grid(programs)
-    later_release.data.unpack(grid.folder)
-    with grid:
-        check_cluster(grid)
-        for label in LABELS:
-            for check in BEFORE_TIMERS:
-                check(grid, label)
-            if later_release.name not in BEFORE_FORMAT_20:
-                check_format_20(grid, label)
+    return programs
 
-        # The servers now read what both programs have written.
-        grid.kill(*grid.running)
-        programs.set_clock(minutes=contents.DUE_MINUTES + 30)
-        grid.start_and_wait(*grid.commands)
-        for label in LABELS:
-            check_timers_fire(grid, label)
 
-        # A server that can't read its rows would set them aside, and fetch them from the others.
-        assert not list(grid.folder.glob("*/*damaged*"))
-        errors = [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line]
-        assert [line for line in errors if "-stuck " not in line] == []
+@pytest.fixture
+def grid(programs, name):
+    """A grid with the data of the release `name`, whose servers have not started."""
+    with contextlib.closing(create_grid(programs)) as grid:
+        Release(RELEASES / name).data.unpack(grid.folder)
+        yield grid
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_released_data_opens_whole(programs, grid, name):
+    grid.start_and_wait(*SERVERS)
+    wait_for_floor(grid)
+    check_cluster(grid)
+    for label in LABELS:
+        for check in BEFORE_TIMERS:
+            check(grid, label)
+        if name not in BELOW_FLOOR:
+            check_format_20(grid, label)
+
+    upgrade(grid)
+    # The servers now read what both programs have written.
+    restart(grid, programs, contents.DUE_MINUTES + 30)
+    for label in LABELS:
+        check_timers_fire(grid, label)
+    check_undamaged(grid)
+
+
+@pytest.mark.parametrize("name", [FORMAT_7])
+def test_the_format_is_raised_although_all_servers_are_killed_again_and_again(grid):
+    """Each start ends one step of the catalog later. The last one ends right after the raise."""
+    # The first start lacks a node, so that at least one ends before the raise.
+    assert not run_and_kill(grid, [server for server in SERVERS if server != NODES[-1]], steps=1)
+    assert any(run_and_kill(grid, SERVERS, steps) for steps in range(1, STEPS_MAX))
+    grid.start_and_wait(*SERVERS)
+    wait_for_floor(grid)
+    check_sample(grid)
+    check_undamaged(grid)
+
+
+def run_and_kill(grid, servers, steps):
+    """Kills the servers after that many changes of the catalog, or at the raise. Returns `True` after it."""
+
+    def count_steps():
+        return grid.log("catalog").count("the catalog has changed its state")
+
+    def is_raised():
+        # A kill can fall between the raise and its log line. Below the floor, no extension is ready.
+        return "FormatRaised" in grid.log("catalog") or is_ready(grid, "extension")
+
+    (grid.folder / "catalog.log").touch()
+    wanted = count_steps() + steps
+    grid.start(*servers)
+    grid.wait("the catalog goes on", lambda: count_steps() >= wanted or is_raised(), pause_seconds=0.01)
+    was_raised = is_raised()
+    grid.kill(*servers)
+    return was_raised
+
+
+@pytest.mark.parametrize("name", [FORMAT_12])
+def test_the_format_is_raised_without_a_dead_node(grid):
+    *live, dead = NODES
+    grid.configure("catalog", dead_after_ms=5_000)
+    grid.start("catalog", *live, "extension")
+    wait_for_floor(grid)
+    states = {node["name"]: node["state"] for node in grid.answer("node", "list")}
+    assert states == dict.fromkeys(live, "live") | {dead: "dead"}
+    grid.repeat("agent", "list")
+    check_sample(grid)
+
+
+@pytest.mark.parametrize("name", [FORMAT_12])
+def test_a_catalog_that_is_rebuilt_from_an_old_copy_raises_the_format(grid):
+    shutil.rmtree(grid.folder / "catalog")
+    addresses = [grid.listen[node] for node in NODES]
+    grid.configure("catalog", rebuild={"nodes": addresses, "admin": "cert:admin", "keep_rules": True})
+    grid.start_and_wait(*SERVERS)
+    wait_for_floor(grid)
+    check_sample(grid)
+    check_rule(grid, IN_SLED)
+    upgrade(grid)
+    check_undamaged(grid)
+
+
+def check_sample(grid):
+    for label in LABELS:
+        for check in [check_entities, check_promises, check_topic]:
+            check(grid, label)
+
+
+def check_undamaged(grid):
+    # A server that can't read its rows would set them aside, and fetch them from the others.
+    assert not list(grid.folder.glob("*/*damaged*"))
+    errors = [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line]
+    assert [line for line in errors if "-stuck " not in line] == []
 
 
 def balance(grid, key):
@@ -119,6 +216,8 @@ def check_promises(grid, label):
         [promise] = promises(name)
         grid.output("complete", promise["id"], '"paid"', TIMEOUT)
         check_purchase(grid, name, "paid")
+        # A receipt counts the order's charges since the node's start. So the recorded one has not run again.
+        assert tell(grid, "call", f"checkout.v1.{name}", "Buy", order=name)["receipt"] == "1"
 
 
 def check_purchase(grid, name, verdict):
