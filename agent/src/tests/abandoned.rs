@@ -79,7 +79,7 @@ async fn the_error_says_at_once_what_was_dropped_and_what_to_use_instead() {
         (true, "add, timeout, wait", of_call),
         (true, "add, select, in time, wait", of_call),
         (true, "add, drop waiting call, wait", of_call),
-        (true, "add, drop action, wait", ["the action 'pay'", "inside of the action"]),
+        (true, "add, drop action, wait", ["the action 'pay'", "Action::timeout"]),
         (true, "add, drop wait", ["awaiting a promise", "Context::wait"]),
         (false, "add, drop wait", ["awaiting a promise", "Context::wait"]),
     ] {

@@ -284,6 +284,25 @@ async fn operators_see_what_nodes_report() {
 }
 
 #[tokio::test]
+async fn the_status_names_the_region_that_fills_a_log() {
+    let f = fixture();
+    f.form();
+    f.register("a", "ia").await.unwrap();
+    f.place();
+    let request = internal::HeartbeatRequest {
+        node_id: 1,
+        wal_bytes: 9 << 20,
+        regions_filling_log: vec![2],
+        ..Default::default()
+    };
+    Catalog::heartbeat(&f.nodes, Request::new(request)).await.unwrap();
+    let status = f.cluster.get_status(Request::new(admin::GetStatusRequest {})).await.unwrap().into_inner();
+    let expected =
+        "refuses writes, because its log has 9 MiB. Region 2 keeps the oldest entries: it has no leader";
+    assert!(status.trouble_details.iter().any(|trouble| trouble.text.ends_with(expected)), "{status:?}");
+}
+
+#[tokio::test]
 async fn an_admin_action_is_recorded_before_it_is_tried() {
     let f = fixture();
     f.form_at_floor().await;

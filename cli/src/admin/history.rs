@@ -77,7 +77,7 @@ pub async fn history(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u
     let types = fetch_types(&client).await?;
     let agent_type = &types.named(agent.agent_type())?.name;
     let found = client.agents().list_history(ListHistoryRequest { agent: agent.to_string() }).await;
-    let found = response_of_read(found, &client, &format!("read the history of {agent}"))?;
+    let found = response_of_read(found, &client, format!("read the history of {agent}"))?;
     // A new version of the type may lack the method. The message is then shown without its response.
     let decode = |message: &HandledMessage| -> Option<Value> {
         let response = message.response.as_ref()?;

@@ -17,7 +17,10 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_runtime::process;
-use afdg_types::{CallError, Reason, limits::LIST_DEAD_LETTERS_MAX};
+use afdg_types::{
+    CallError, Reason,
+    limits::{FORMAT_VERSION_MIN, LIST_DEAD_LETTERS_MAX},
+};
 use clap::{Args, builder::FalseyValueParser};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -205,6 +208,11 @@ async fn trouble_of_subscriptions(client: &Client) -> Option<String> {
 /// Returns descriptions of the grid's problems.
 pub fn troubles(status: &GetStatusResponse) -> Vec<String> {
     let mut wrong = Vec::new();
+    // A new cluster has no regions until it has reached the floor.
+    if status.regions > 0 && status.format_version < FORMAT_VERSION_MIN {
+        wrong.push(format!("this program serves no cluster of format version {}, so there is no rolling update; take a backup, \
+             stop all servers, and start them with this program", status.format_version));
+    }
     if !status.catalog.iter().any(|server| server.leader) {
         wrong.push("the catalog has no leader, so the cluster can't be changed".to_owned());
     }
@@ -389,6 +397,7 @@ mod tests {
 
     fn well() -> GetStatusResponse {
         GetStatusResponse {
+            format_version: FORMAT_VERSION_MIN,
             catalog: vec![CatalogServer { leader: true, ..Default::default() }],
             nodes_live: 3,
             nodes_known: 3,
@@ -411,6 +420,8 @@ mod tests {
     #[test]
     fn every_missing_part_is_named() {
         assert!(troubles(&well()).is_empty());
+        let old = GetStatusResponse { format_version: FORMAT_VERSION_MIN - 1, ..well() };
+        assert!(troubles(&old)[0].contains("no rolling update"));
         assert!(troubles(&GetStatusResponse { nodes_live: 2, ..well() })[0].contains("1 of 3 region nodes"));
         assert!(
             troubles(&GetStatusResponse { regions_with_leader: 5, ..well() })[0].contains("1 of 6 regions")

@@ -3,7 +3,6 @@
 //! A page token contains the name of the last item that was read, which may be one of the hidden ones. All extensions
 //! use the same key, derived from the peer token. After a change of the peer token, clients have to start a listing again.
 
-use super::position::Position;
 use afdg_proto::peer_auth::PeerToken;
 use afdg_types::{GridError, Reason};
 use aws_lc_rs::{
@@ -35,10 +34,9 @@ impl PageTokens {
         Ok(HEXLOWER.encode(&[&nonce.as_ref()[..], &bytes].concat()))
     }
 
-    /// Fails if the token is not from [`Self::seal`] with the same key. A token for the start of a slot names no item, and
-    /// is valid as it is.
+    /// Fails if the token is not from [`Self::seal`] with the same key.
     pub(crate) fn open(&self, sealed: &str) -> Result<String, GridError> {
-        if sealed.is_empty() || Position::parse(sealed).is_ok_and(|token| token.after.is_empty()) {
+        if sealed.is_empty() {
             return Ok(sealed.to_owned());
         }
         let open = || {
@@ -67,8 +65,7 @@ mod tests {
         assert!(!sealed.contains("00ff"));
         assert_eq!(tokens("a").open(&sealed), Ok("7-00ff".to_owned()));
         assert!(tokens("b").open(&sealed).is_err());
-        assert_eq!(tokens("b").open("7-"), Ok("7-".to_owned()));
-        for bad in ["7-00ff", "0", "zz", &sealed[2..], &sealed[..20], "ü"] {
+        for bad in ["7-00ff", "s7-", "0", "zz", &sealed[2..], &sealed[..20], "ü"] {
             assert!(tokens("a").open(bad).is_err(), "{bad}");
         }
         assert_eq!(

@@ -12,7 +12,6 @@ from support import tools
 from support.chart import CHART
 
 NODE = "afdg-region-node"
-VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 KINDS = {
     "v1": ["ConfigMap", "PersistentVolumeClaim", "Pod", "Secret", "Service", "ServiceAccount"],
     "apps/v1": ["Deployment", "StatefulSet"],
@@ -141,8 +140,8 @@ def test_a_grid_below_the_floor_is_only_updated_by_a_full_stop(cluster):
     assert done.returncode == 0 and "afdg-update-check" not in done.stdout, done.stderr
 
 
-@pytest.mark.parametrize(("version", "is_asked"), [("0.1.3", True), (VERSION, False)])
-def test_a_job_asks_for_the_format_before_a_change_of_the_version(cluster, version, is_asked):
+@pytest.mark.parametrize(("version", "is_asked"), [("0.1.3", True), ("0.2.0", False), ("0.2.1", False)])
+def test_a_job_asks_for_the_format_only_if_it_may_be_below_the_floor(cluster, version, is_asked):
     put_version(cluster, version)
     done = cluster.render("--is-upgrade")
     assert done.returncode == 0 and ("afdg-update-check" in done.stdout) == is_asked, done.stderr

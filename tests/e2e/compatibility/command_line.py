@@ -9,9 +9,6 @@ from compatibility.programs import execute, output
 # Options that scripts use although the help omits them. Each is tried with its command.
 HIDDEN = [
     ("completion bash", "--replacing=x"),
-    ("dead-letter drop", "--because=x"),
-    ("dead-letter list", "--reason=x"),
-    ("dead-letter retry", "--because=x"),
     ("dev", "--peer-token=x"),
     ("dev", "--until-stdin-closes"),
     ("server catalog", "--until-stdin-closes"),

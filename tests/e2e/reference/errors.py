@@ -91,7 +91,7 @@ OF_HANDLERS = [
         "The action has emitted a [chunk](../agents/outputs.md) that is too large or can't be encoded.",
     ),
     ("PROMISE_REJECTED", "crates/types/src/steps.rs", "The promise was rejected."),
-    ("PROMISE_TIMED_OUT", "crates/types/src/steps.rs", "`ctx.wait` has got no result in time."),
+    ("PROMISE_TIMED_OUT", "crates/types/src/steps.rs", "A promise was closed without a result."),
     ("PROMISE_UNREADABLE", "agent/src/promise.rs", "The promise's value can't be decoded."),
     (
         "TOO_MANY_WAITING",

@@ -114,8 +114,8 @@ SECTIONS = [
             AGENT_MAILBOX_MESSAGES_MAX="Messages that wait for one agent. Default of `mailbox_messages_max`.",
         ),
         "Further messages get `OVERLOADED`. The sizes count requests only. A message's identity and "
-        "metadata need up to 2.2 KiB more. With access rules, each caller gets only a "
-        "[share](../operate/public.md#shares) of these and other limits.",
+        "metadata need up to 2.2 KiB more, besides the claims of its token. With access rules, each caller "
+        "gets only a [share](../operate/public.md#shares) of these and other limits.",
     ),
     Section(
         "Memory of an extension",

@@ -59,7 +59,7 @@ pub async fn pause(args: PauseArgs, pause: bool, output: &mut Output) -> anyhow:
     let request = PauseSubscriptionsRequest { r#type: agent_type.clone(), topic, pause, actor, reason };
     let (action, state) = if pause { ("pause", "paused") } else { ("resume", "resumed") };
     let done = client.subscriptions().pause_subscriptions(request).await;
-    let topics = response_of_change(done, &client, &format!("{action} the subscription"))?.topics;
+    let topics = response_of_change(done, &client, format!("{action} the subscription"))?.topics;
     if format == Format::Json {
         return Ok(output.json(&json!({"type": agent_type, "topics": topics, "paused": pause}))?);
     }

@@ -83,7 +83,6 @@ fn read_entries(bytes: &Bytes, segment: &Segment) -> io::Result<Vec<OldEntry>> {
 #[cfg(test)]
 mod tests {
     use super::super::{
-        segment::Header,
         test_disk::TestDisk,
         tests::{Groups, ask, entry, open},
     };
@@ -131,15 +130,11 @@ mod tests {
         let wal = pinned(&disk).await;
         let (before, expected) = (wal.status().segments, recover(&disk).await);
         assert_eq!(expected[&1].entries, [(1, "first".into()), (2, "second".into()), (3, "third".into())]);
-        let version = |disk: &TestDisk| {
-            let file = disk.last_file();
-            Header::decode(&disk.content().files[&file].clone().into()).unwrap().version
-        };
-        assert_eq!((wal.oldest_groups(), version(&disk)), (vec![1], 1));
+        assert_eq!(wal.oldest_groups(), [1]);
 
         carry(&wal).await.unwrap();
         assert!(wal.status().segments < before);
-        assert_eq!((wal.oldest_groups(), version(&disk)), (vec![1], 2));
+        assert_eq!(wal.oldest_groups(), [1]);
         assert_eq!(recover(&disk).await, expected);
         carry(&wal).await.unwrap();
         assert_eq!((wal.status().segments, recover(&disk).await), (1, expected));
@@ -166,21 +161,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_that_ends_at_any_byte_loses_no_entry() {
-        for bytes in 0..250 {
+        let disk = TestDisk::default();
+        let wal = pinned(&disk).await;
+        let (before, expected) = (disk.copy(), recover(&disk).await);
+        carry(&wal).await.unwrap();
+        let file = disk.last_file();
+        let whole = disk.content().files[&file].clone();
+        let start = before.content().files.get(&file).map_or(0, Vec::len);
+        assert!(whole.len() > start + "firstsecond".len());
+
+        for bytes in 0..whole.len() - start {
             let disk = TestDisk::default();
             let wal = pinned(&disk).await;
-            let expected = recover(&disk).await;
             disk.content().append_fails_after = Some(bytes);
             assert!(carry(&wal).await.is_err());
             assert_eq!(recover(&disk).await, expected, "after a failure at byte {bytes}");
 
-            let disk = TestDisk::default();
-            let wal = pinned(&disk).await;
-            let crashed = disk.copy();
-            carry(&wal).await.unwrap();
-            let file = disk.last_file();
-            let torn = disk.content().files[&file].iter().copied().take(bytes).collect();
-            crashed.content().files.insert(file, torn);
+            let crashed = before.copy();
+            crashed.content().files.insert(file.clone(), whole[..start + bytes].to_vec());
             assert_eq!(recover(&crashed).await, expected, "after a crash at byte {bytes}");
         }
     }

@@ -229,7 +229,7 @@ async fn a_record_that_claims_to_be_huge_is_not_allocated() {
 
 /// Never edit the bytes: existing logs contain them. A new format gets a separate test.
 #[tokio::test]
-async fn the_bytes_of_version_1_are_frozen() {
+async fn the_bytes_of_segments_are_frozen_and_version_1_opens() {
     let disk = TestDisk::default();
     let (wal, _) = open(&disk, 60).await.unwrap();
     let vote = ask(|done| wal.save_vote(0x0102, "vote".into(), done));
@@ -252,9 +252,22 @@ async fn the_bytes_of_version_1_are_frozen() {
         files,
         [PathBuf::from("log/wal-00000000000000000000.log"), "log/wal-00000000000000000009.log".into()]
     );
-    assert_eq!(hex(&files[0]), FIRST_SEGMENT_V1);
-    assert_eq!(hex(&files[1]), SECOND_SEGMENT_V1);
+    let old = TestDisk::default();
+    for ((file, header), segment) in files.iter().zip(HEADERS_V2).zip([FIRST_SEGMENT_V1, SECOND_SEGMENT_V1]) {
+        assert_eq!(hex(file), [header, &segment[header.len()..]].concat());
+        let byte = |at: usize| u8::from_str_radix(&segment[at..at + 2], 16).unwrap();
+        old.content().files.insert(file.clone(), (0..segment.len()).step_by(2).map(byte).collect());
+    }
+    let (_, found) = open(&old, 60).await.unwrap();
+    assert_eq!(found[&0x0102].entries, [(7, "seven".into()), (8, "new segment".into())]);
+    assert_eq!(found, open(&disk, 60).await.unwrap().1);
 }
+
+/// Without carried entries, the versions differ only in the headers.
+const HEADERS_V2: [&str; 2] = [
+    "414644472d57414c0200000000000000000000000000000024b44aad",
+    "414644472d57414c02000000010000000900000000000000e9193c97",
+];
 
 const FIRST_SEGMENT_V1: &str = concat!(
     "414644472d57414c01000000000000000000000000000000d7d4b2be",

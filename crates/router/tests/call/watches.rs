@@ -1,8 +1,8 @@
 //! Watches of agents.
 
-use super::{Cluster, cluster, refuse, routes, silent};
+use super::{Cluster, cluster, routes, silent};
 use afdg_proto::pb::internal::{Forwarded, Watch, forwarded, outcome};
-use afdg_types::{CallError, Reason};
+use afdg_types::CallError;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 

@@ -10,11 +10,11 @@
 {{- end }}
 {{- include "afdg.checkRollout" (dict "root" . "role" "catalog" "values" .Values.catalog) }}
 {{- include "afdg.checkRollout" (dict "root" . "role" "region-node" "values" .Values.regionNode) }}
-{{- $asksGrid = ne $version .Chart.AppVersion }}
+{{- $asksGrid = semverCompare "<0.2.0-0" $version }}
 {{- end }}
 {{- end }}
 {{- if and $asksGrid .Values.regionNode.drain.enabled }}
-# The chart can't see whether the grid's format is too old for a new version. Without access to the cluster, it can't see
+# The chart can't see whether a grid of 0.1.3 has raised its format to 20. Without access to the cluster, it can't see
 # which pods are ready either. So this job asks the grid. If the grid has problems, no pod is replaced.
 {{- $command := list "status" "--endpoint" (include "afdg.endpoint" .) }}
 {{- /* The update may be the repair of a handler. A variable, because earlier programs refuse the flag. */}}

@@ -70,6 +70,7 @@ fn a_wrong_value_leaves_the_promise_open_even_for_a_value_that_arrives_during_it
         > reply c5 accepted
         complete a 1 c6 other
         > reply c6 ID_REUSED
+        > propose note completion 1
         ",
     );
 }
