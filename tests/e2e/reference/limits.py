@@ -376,8 +376,9 @@ SECTIONS = [
         + of("cli/backup/src/create.rs", ATTEMPTS="Attempts after which a backup fails.")
         + of("cli/backup/src/prune.rs", "RUNNING_MS_MAX")
         + of(LIMITS, "IMPORT_AGENTS_MAX")
-        + of("cli/backup/src/agents/objects.rs", "LINE_BYTES_MAX NESTING_MAX")
+        + of("cli/backup/src/agents/objects.rs", "LINE_BYTES_MAX")
         + of("cli/backup/src/agents/parse.rs", BYTES_TARGET="A larger agent is imported in several turns."),
+        "A line of an import can nest lists and objects 127 levels deep.",
     ),
     Section(
         "Between servers",
@@ -426,7 +427,7 @@ agents that wait for it, plus one. So a call chain can finish while new calls ar
 def generate() -> str:
     names = re.findall(r"^pub const (\w+)", read(LIMITS), re.MULTILINE)
     listed = [limit.name for section in SECTIONS for limit in section.limits if limit.file == LIMITS]
-    require_same([name for name in names if not name.endswith("FORMAT_VERSION")], listed, __file__)
+    require_same([name for name in names if "FORMAT_VERSION" not in name], listed, __file__)
 
     blocks = []
     for section in SECTIONS:
