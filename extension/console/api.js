@@ -10,7 +10,6 @@ const CACHE_AGE_MS_MAX = 60_000;
 const PAGES_MAX = 20;
 /** The largest page that the lists of the administration API offer. */
 const PAGE_ROWS_MAX = 1_000;
-/** The error of an earlier extension, which a load balancer can choose during an update, for a newer method. */
 const TOKEN_KEY = "afdg-token";
 
 const readsInFlight = new Map();

@@ -186,12 +186,12 @@ def forms_preselect_only_a_read_only_method(console):
     expect(console.page.get_by_role("button", name="Call", exact=True)).to_be_disabled()
 
 
-def pages_work_with_earlier_servers(console):
+def a_failing_card_leaves_the_others(console):
     error = {"reason": "UNKNOWN_METHOD", "message": "the service has no such method", "is_final": True}
     pattern = "**/afdg.admin.v1.Messages/*"
     console.page.route(pattern, lambda route: route.fulfill(status=400, json=error))
     console.open_agent(BOOKING)
-    shows(console.card(UNFINISHED), "Update the servers")
+    shows(console.card(UNFINISHED), "Not available: the service has no such method")
     shows(console.card("Entities"), "notes")
     console.page.unroute(pattern)
 
@@ -210,5 +210,5 @@ STEPS = [
     charts_show_the_rate_and_the_latency,
     agents_are_filtered_and_sorted,
     forms_preselect_only_a_read_only_method,
-    pages_work_with_earlier_servers,
+    a_failing_card_leaves_the_others,
 ]

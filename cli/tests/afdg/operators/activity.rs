@@ -94,7 +94,11 @@ async fn agents_are_found_by_value_and_size_and_silent_regions_are_reported() ->
     );
     afdg.fails_with(&["agent", "list", "--where", "balance"], 2, &["operators"]).await?;
 
-    let largest = afdg.json(&["agent", "list", "--largest", "--limit", "2"]).await?;
+    let listed = afdg.well(&["agent", "list", "--largest", "--limit", "2", "-o", "json"]).await?;
+    let (lines, note) = listed.trim_end().rsplit_once('\n').context("no note")?;
+    assert_eq!(note, "only the 2 largest are shown; see --limit");
+    let largest: Vec<serde_json::Value> =
+        lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let bytes = largest[0]["bytes"].as_u64().context("no size")?;
     ensure!(
         largest.len() == 2 && largest[0]["agent"] == BOX && (2_000..2_500).contains(&bytes),
