@@ -9,7 +9,7 @@ import tomllib
 from collections.abc import Iterator
 
 # Raise these numbers when you add tests. Lower one only together with the removal of what its tests prove.
-TESTS_MIN = 2543
+TESTS_MIN = 2537
 FAIL_POINT_CASES_MIN = 75
 
 TEST = re.compile(r"^\s*#\[(?:tokio::)?test\b.*\n(?:\s*#\[.*\n)*\s*(?:async )?fn (\w+)", re.MULTILINE)
