@@ -3,6 +3,7 @@
 //! A page token contains the name of the last item that was read, which may be one of the hidden ones. All extensions
 //! use the same key, derived from the peer token. After a change of the peer token, clients have to start a listing again.
 
+use super::position::Position;
 use afdg_proto::peer_auth::PeerToken;
 use afdg_types::{GridError, Reason};
 use aws_lc_rs::{
@@ -34,9 +35,10 @@ impl PageTokens {
         Ok(HEXLOWER.encode(&[&nonce.as_ref()[..], &bytes].concat()))
     }
 
-    /// Fails if the token is not from [`Self::seal`] with the same key.
+    /// Fails if the token is not from [`Self::seal`] with the same key. A token for the start of a slot names no item, and
+    /// is valid as it is: errors contain one, so that a listing can continue after a silent region.
     pub(crate) fn open(&self, sealed: &str) -> Result<String, GridError> {
-        if sealed.is_empty() {
+        if sealed.is_empty() || Position::parse(sealed).is_ok_and(|token| token.after.is_empty()) {
             return Ok(sealed.to_owned());
         }
         let open = || {
@@ -65,7 +67,8 @@ mod tests {
         assert!(!sealed.contains("00ff"));
         assert_eq!(tokens("a").open(&sealed), Ok("7-00ff".to_owned()));
         assert!(tokens("b").open(&sealed).is_err());
-        for bad in ["7-00ff", "s7-", "0", "zz", &sealed[2..], &sealed[..20], "ü"] {
+        assert_eq!(tokens("b").open("s7-"), Ok("s7-".to_owned()));
+        for bad in ["7-00ff", "s7-00ff", "0", "zz", &sealed[2..], &sealed[..20], "ü"] {
             assert!(tokens("a").open(bad).is_err(), "{bad}");
         }
         assert_eq!(
