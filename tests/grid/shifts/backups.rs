@@ -14,7 +14,7 @@ use afdg_proto::pb::admin::{
     backups_client::BackupsClient,
 };
 use afdg_tests::{client::Client, cluster::Cluster, eventually, until};
-use afdg_types::{AgentRef, Slot, SlotRange, SlotSet};
+use afdg_types::{AgentRef, Slot, SlotRange, SlotSet, limits::FORMAT_VERSION};
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use std::{
@@ -99,7 +99,8 @@ async fn keep_forever(client: &Client, snapshot: &Snapshot) -> Result<Infallible
 /// Splits region 1 and merges region 2 into the new one while a snapshot exists. Returns the new region.
 async fn shift_under_a_snapshot(grid: &DevGrid, client: &Client, repository: &Repository) -> Result<u64> {
     let taken = eventually(async || {
-        Ok(BackupsClient::new(client.channel()).create_snapshot(CreateSnapshotRequest::default()).await?)
+        let request = CreateSnapshotRequest { format_version: FORMAT_VERSION, ..Default::default() };
+        Ok(BackupsClient::new(client.channel()).create_snapshot(request).await?)
     });
     let snapshot = taken.await?.into_inner().snapshot.context("no snapshot")?;
     let before = keys_in(client, &snapshot, 2).await?;
