@@ -135,7 +135,7 @@ impl AppRequest<'_> {
     }
 }
 
-/// How far the nodes have come with starting a release.
+/// Whether a new release runs on the nodes, is still starting, or has failed to start.
 enum Staging {
     Failed,
     Pending,
